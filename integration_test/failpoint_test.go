@@ -35,7 +35,7 @@ func TestDeathAtEachPointOfABatch(t *testing.T) {
 		{point: "claimed", left: "PUBLISHING", attempts: 2, came: 1},
 		{point: "sent", left: "PUBLISHING", attempts: 2, came: 1, mayComeAsOftenAgain: true},
 		{point: "confirmed", left: "PUBLISHING", attempts: 2, came: 2},
-		{point: "settled", left: "PUBLISHED", attempts: 1, came: 1},
+		{point: "marked", left: "PUBLISHED", attempts: 1, came: 1},
 	} {
 		t.Run(test.point, func(t *testing.T) {
 			t.Parallel()

@@ -22,13 +22,13 @@ func TestManyOutagesLeaveNothingBehind(t *testing.T) {
 	c := o.consume()
 	l := newLedger()
 	relay := o.via(database.URL, broker.URL).relay("--lease=5s", "--confirm-timeout=3s")
-	settled := func() {
+	marked := func() {
 		t.Helper()
 		relay.asleep(o)
 		o.reconcile(l, c)
 	}
 	o.insert(l, "warm", 2000)
-	settled()
+	marked()
 	before := relay.metric("go_goroutines")
 	made := database.Accepted() + broker.Accepted()
 
@@ -43,7 +43,7 @@ func TestManyOutagesLeaveNothingBehind(t *testing.T) {
 		}
 		time.Sleep(30 * time.Millisecond) // some rounds shall find it connecting, some at work
 	}
-	settled()
+	marked()
 	t.Logf("%d connections were made in %d rounds", database.Accepted()+broker.Accepted()-made, rounds)
 	after := 0.0
 	o.eventually("as many goroutines as before", func() bool {

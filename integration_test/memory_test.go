@@ -53,11 +53,11 @@ func TestMemoryIsBounded(t *testing.T) {
 			o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, headers)
 				select 'test', '1', 'large', ` + values + " from generate_series(1, " + strconv.Itoa(events) + ")")
 			o.eventually("as much is in flight as may be, or the broker is given up", func() bool {
-				return o.count("select count(*) from "+o.events+" where status = 'PUBLISHING'") > 40 || o.settled() == events ||
+				return o.count("select count(*) from "+o.events+" where status = 'PUBLISHING'") > 40 || o.finished() == events ||
 					relay.metric("outbox_broker_connected") == 0
 			})
 			broker.Resume(t)
-			o.eventually("all are settled", func() bool { return o.settled() == events })
+			o.eventually("all are finished", func() bool { return o.finished() == events })
 			t.Logf("%d MiB resident at most", relay.peakMemory())
 			if n := relay.peakMemory(); n > limit {
 				t.Errorf("%d MiB resident, want %d at most", n, limit)
@@ -67,8 +67,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// settled counts what has come to its end.
-func (o *outbox) settled() int {
+// finished counts what has come to its end.
+func (o *outbox) finished() int {
 	o.tb.Helper()
 	return o.count("select count(*) from " + o.events + " where status in ('PUBLISHED', 'DEAD')")
 }

@@ -29,7 +29,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			o.endLeases()
 			other := o.relay(flags...).ready()
 			o.reconcile(l, c)
-			settled := o.rows()
+			marked := o.rows()
 
 			sleeper.signal(syscall.SIGCONT)
 			o.eventually("the sleeper finds its leases lost", func() bool {
@@ -38,8 +38,8 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			if line := sleeper.logged("lease lost"); !strings.Contains(line, `"events":30`) {
 				t.Errorf("logged %q", line)
 			}
-			if now := o.rows(); !slices.Equal(now, settled) {
-				t.Errorf("the sleeper has changed what the other had settled: %q, and before %q", now, settled)
+			if now := o.rows(); !slices.Equal(now, marked) {
+				t.Errorf("the sleeper has changed what the other had marked: %q, and before %q", now, marked)
 			}
 			if n := other.metric("outbox_lease_lost_total"); n != 0 {
 				t.Errorf("the other lost %v leases", n)

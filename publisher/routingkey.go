@@ -5,7 +5,7 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 const defaultRoutingKey = "{{.EventType}}"

@@ -3,7 +3,7 @@ package scanner
 import (
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // BenchmarkClaimNotified claims a single event, as after a notification.
@@ -21,7 +21,7 @@ func BenchmarkClaimNotified(b *testing.B) {
 			b.Fatal(len(claim.Events), err)
 		}
 		b.StopTimer()
-		table.settle(s, claim, event.Settlement{Status: event.Published})
+		table.mark(s, claim, event.Mark{Status: event.Published})
 		b.StartTimer()
 	}
 }
@@ -38,31 +38,31 @@ func BenchmarkClaimBatch(b *testing.B) {
 	for claimed := 0; claimed < b.N; {
 		claim, _ := table.claimFresh(s, Limit{Events: benchBatch, Bytes: plenty.Bytes})
 		claimed += len(claim.Events)
-		b.StopTimer() // settle the events, because the next claim would read their index entries again
-		table.settle(s, claim, event.Settlement{Status: event.Published})
+		b.StopTimer() // mark the events, because the next claim would read their index entries again
+		table.mark(s, claim, event.Mark{Status: event.Published})
 		b.StartTimer()
 	}
 }
 
-// BenchmarkSettle marks events as PUBLISHED. One event is one operation.
-func BenchmarkSettle(b *testing.B) {
+// BenchmarkMark marks events as PUBLISHED. One event is one operation.
+func BenchmarkMark(b *testing.B) {
 	for name, size := range map[string]int{"one": 1, "batch": benchBatch} {
 		b.Run(name, func(b *testing.B) {
 			table := newTable(b)
 			s := table.scanner(defaults())
 			table.insert(b.N)
-			var all []event.Settlement
+			var all []event.Mark
 			for len(all) < b.N {
 				claim, _ := table.claimFresh(s, plenty)
 				for _, e := range claim.Events {
-					all = append(all, event.Settlement{ID: e.ID, ClaimID: claim.ID, Status: event.Published})
+					all = append(all, event.Mark{ID: e.ID, ClaimID: claim.ID, Status: event.Published})
 				}
 			}
 			b.ReportAllocs()
 			b.ResetTimer()
 			for len(all) > 0 {
 				n := min(size, len(all))
-				if lost, err := s.Settle(b.Context(), all[:n]); err != nil || len(lost) > 0 {
+				if lost, err := s.Mark(b.Context(), all[:n]); err != nil || len(lost) > 0 {
 					b.Fatal(lost, err)
 				}
 				all = all[n:]

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -328,8 +328,8 @@ func TestLostConnectionIsAnError(t *testing.T) {
 	for name, statement := range map[string]func() error{
 		"fresh": func() error { _, _, err := s.ClaimFresh(t.Context(), false, plenty); return err },
 		"due":   func() error { _, _, err := s.ClaimDue(t.Context(), false, plenty); return err },
-		"settle": func() error {
-			_, err := s.Settle(t.Context(), []event.Settlement{{Status: event.Published}})
+		"mark": func() error {
+			_, err := s.Mark(t.Context(), []event.Mark{{Status: event.Published}})
 			return err
 		},
 		"renew":  func() error { return s.RenewLeases(t.Context(), []ClaimedEvent{{}}) },

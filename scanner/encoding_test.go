@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -39,7 +39,7 @@ func TestTextWithoutEncodingArrivesAsItIs(t *testing.T) {
 	}
 }
 
-// An error message may have characters that the database's encoding lacks. The event is settled nevertheless.
+// An error message may have characters that the database's encoding lacks. The event is marked nevertheless.
 func TestErrorsAreKeptInAnyEncoding(t *testing.T) {
 	t.Parallel()
 	table := tableWithEncoding(t, "LATIN1")
@@ -47,7 +47,7 @@ func TestErrorsAreKeptInAnyEncoding(t *testing.T) {
 	table.insert(1)
 	claim, _ := table.claimFresh(s, plenty)
 	const reason = `no queue is bound to exchange "заказы"`
-	if left := table.settle(s, claim, event.Settlement{Status: event.Pending, Delay: time.Hour, Error: reason, Verdict: event.Nacked}); left != 0 {
+	if left := table.mark(s, claim, event.Mark{Status: event.Pending, Delay: time.Hour, Error: reason, Verdict: event.Nacked}); left != 0 {
 		t.Errorf("%d not written back", left)
 	}
 	if kept := one[string](table, "select last_error from outbox.events"); kept != `no queue is bound to exchange "??????"` {

@@ -3,7 +3,7 @@ package scanner
 import (
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // A user's table may inherit from the events table, such as an archive. Its rows can have the same ctid as events. The relay must neither
@@ -28,7 +28,7 @@ func TestInheritedRowsAreNoEvents(t *testing.T) {
 	if len(claim.Events) != 100 || claim.Events[0].Type != "test.event" {
 		t.Errorf("claimed %d events, want the 100 of the outbox", len(claim.Events))
 	}
-	if lost := table.settle(s, claim, event.Settlement{Status: event.Published}); lost != 0 {
+	if lost := table.mark(s, claim, event.Mark{Status: event.Published}); lost != 0 {
 		t.Errorf("%d not marked", lost)
 	}
 	table.eventually("all events are pruned", func() bool {

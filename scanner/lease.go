@@ -9,16 +9,16 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // ClaimedEvent identifies an event and the claim that it belongs to.
 type ClaimedEvent struct{ ID, ClaimID uuid.UUID }
 
-// RenewLeases extends the leases of events, so that no other relay takes them over. It also extends those of events whose outcome Settle
+// RenewLeases extends the leases of events, so that no other relay takes them over. It also extends those of events whose outcome Mark
 // could not write yet.
 func (s *Scanner) RenewLeases(ctx context.Context, events []ClaimedEvent) error {
-	events = append(events, s.refusedSettles.claimedEvents()...)
+	events = append(events, s.refusedMarks.claimedEvents()...)
 	// If the database refuses to renew the lease of an event, the lease expires, and another relay sends the event again.
 	ignore := func(ClaimedEvent, error) {}
 	err := Bisect(ctx, events, 0, func(ctx context.Context, events []ClaimedEvent) error {
@@ -76,7 +76,7 @@ func (s *Scanner) ExpireLeases(ctx context.Context) ([]ExpiredEvent, error) {
 // also leaves out events that the database has refused to change, if their next try is not due yet.
 func (s *Scanner) findExpired(ctx context.Context) ([]uuid.UUID, error) {
 	now := time.Now()
-	skipIDs := append(s.refusedSettles.ids(func(*refusedEvent) bool { return true }),
+	skipIDs := append(s.refusedMarks.ids(func(*refusedEvent) bool { return true }),
 		s.refusedTakeovers.ids(func(e *refusedEvent) bool { return now.Before(e.nextTryAt) })...)
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -47,7 +47,7 @@ func TestEventThatKillsItsRelayEndsDead(t *testing.T) {
 			if claim.Events[0].ID == poison {
 				break
 			}
-			table.settle(s, claim, event.Settlement{Status: event.Published})
+			table.mark(s, claim, event.Mark{Status: event.Published})
 		}
 	}
 	if got := one[string](table, "select string_agg(distinct status, ' ') from outbox.events where id <> $1", poison); got != "PUBLISHED" {
@@ -79,15 +79,15 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	if len(expired) != 1 || expired[0].ID != fresh.Events[1].ID {
 		t.Errorf("expired: %+v", expired)
 	}
-	if lost := table.settle(s, due, event.Settlement{Status: event.Published}); lost != 0 {
+	if lost := table.mark(s, due, event.Mark{Status: event.Published}); lost != 0 {
 		t.Error("the scheduled event's claim was lost")
 	}
-	if lost := table.settle(s, fresh, event.Settlement{Status: event.Published}); lost != 1 {
+	if lost := table.mark(s, fresh, event.Mark{Status: event.Published}); lost != 1 {
 		t.Errorf("lost %d, want the one that expired", lost)
 	}
 }
 
-// Two statements that settle events and renew their leases lock the rows in different orders. If renewing waited for locks, this could be a
+// Two statements that mark events and renew their leases lock the rows in different orders. If renewing waited for locks, this could be a
 // deadlock.
 func TestRenewingWaitsForNobody(t *testing.T) {
 	t.Parallel()

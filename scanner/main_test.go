@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -136,21 +136,21 @@ func (t *table) expireLeases(s *Scanner) []ExpiredEvent {
 	return expired
 }
 
-// settle settles all events of a claim with the same outcome, and returns the number of those that were not changed.
-func (t *table) settle(s *Scanner, claim Claim, outcome event.Settlement) int {
+// mark marks all events of a claim with the same outcome, and returns the number of those that were not changed.
+func (t *table) mark(s *Scanner, claim Claim, outcome event.Mark) int {
 	t.tb.Helper()
-	var settlements []event.Settlement
+	var marks []event.Mark
 	for _, e := range claim.Events {
 		outcome.ID, outcome.ClaimID = e.ID, claim.ID
-		settlements = append(settlements, outcome)
+		marks = append(marks, outcome)
 	}
 	lost := 0
-	for part := range slices.Chunk(settlements, 2000) { // as many as a relay settles together, because a statement has a time limit
-		unsettled, err := s.Settle(t.tb.Context(), part)
+	for part := range slices.Chunk(marks, 2000) { // as many as a relay marks together, because a statement has a time limit
+		unmarked, err := s.Mark(t.tb.Context(), part)
 		if err != nil {
 			t.tb.Fatal(err)
 		}
-		lost += len(unsettled)
+		lost += len(unmarked)
 	}
 	return lost
 }

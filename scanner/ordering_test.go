@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -140,33 +140,33 @@ func (l *sentLog) relayOnce(ctx context.Context, s *Scanner) error {
 	if len(claim.Events) == 0 {
 		return nil
 	}
-	var settlements []event.Settlement
+	var marks []event.Mark
 	var keys []string
 	failed := map[string]bool{}
 	for i := range claim.Events {
 		e := &claim.Events[i]
-		settlement := event.Settlement{ID: e.ID, ClaimID: claim.ID, Status: event.Pending, IgnoreAttempt: true}
+		mark := event.Mark{ID: e.ID, ClaimID: claim.ID, Status: event.Pending, IgnoreAttempt: true}
 		if !failed[e.OrderingKey] {
-			settlement.Status = l.send(e)
-			failed[e.OrderingKey] = settlement.Status != event.Published
+			mark.Status = l.send(e)
+			failed[e.OrderingKey] = mark.Status != event.Published
 		}
-		if settlement.Status == event.Failed {
-			settlement.Delay = time.Duration(rand.IntN(20)) * time.Millisecond
+		if mark.Status == event.Failed {
+			mark.Delay = time.Duration(rand.IntN(20)) * time.Millisecond
 		}
-		settlements, keys = append(settlements, settlement), append(keys, e.OrderingKey)
+		marks, keys = append(marks, mark), append(keys, e.OrderingKey)
 	}
-	unsettled, err := s.Settle(ctx, settlements)
+	unmarked, err := s.Mark(ctx, marks)
 	if err != nil {
 		return err
 	}
-	for _, err := range unsettled {
+	for _, err := range unmarked {
 		if !isLockTimeout(err) {
-			return fmt.Errorf("not settled: %w", err)
+			return fmt.Errorf("not marked: %w", err)
 		}
 	}
-	for s.refusedSettles.count() > 0 { // another relay stood still while it had locked one of the events
+	for s.refusedMarks.count() > 0 { // another relay stood still while it had locked one of the events
 		time.Sleep(10 * time.Millisecond)
-		if _, err := s.SettleRefused(ctx); err != nil {
+		if _, err := s.MarkRefused(ctx); err != nil {
 			return err
 		}
 	}
@@ -203,7 +203,7 @@ func TestEventsWaitForEarlierOnesWithTheirKey(t *testing.T) {
 	}
 
 	// A failed event keeps the others waiting, until it is published.
-	table.settle(s, first, event.Settlement{Status: event.Failed})
+	table.mark(s, first, event.Mark{Status: event.Failed})
 	if n := table.release(s, "a"); n != 0 {
 		t.Errorf("%d events were released although the first one has to be retried", n)
 	}
@@ -211,7 +211,7 @@ func TestEventsWaitForEarlierOnesWithTheirKey(t *testing.T) {
 	if got := sequences(retry.Events); !slices.Equal(got, []int64{1}) {
 		t.Fatalf("claimed %v, want the retry only", got)
 	}
-	table.settle(s, retry, event.Settlement{Status: event.Published})
+	table.mark(s, retry, event.Mark{Status: event.Published})
 	if n := table.release(s, "a"); n != 2 {
 		t.Errorf("%d events were released, want 2", n)
 	}
@@ -232,7 +232,7 @@ func TestWhatFollowsADeadEvent(t *testing.T) {
 			first, _ := table.claimFresh(s, plenty)
 			table.insert(1, "ordering_key", "'a'")
 			table.claimFresh(s, plenty)
-			table.settle(s, first, event.Settlement{Status: event.Dead})
+			table.mark(s, first, event.Mark{Status: event.Dead})
 			if n := table.release(s, "a"); (n == 1) != continues {
 				t.Errorf("%d events were released", n)
 			}
@@ -261,7 +261,7 @@ func TestScheduledAndRedeliveredEventsTakeTheirPlace(t *testing.T) {
 	if got := sequences(second.Events); !slices.Equal(got, []int64{2}) {
 		t.Fatalf("claimed %v although only 1 is scheduled for later", got)
 	}
-	table.settle(s, second, event.Settlement{Status: event.Published})
+	table.mark(s, second, event.Mark{Status: event.Published})
 	table.exec("update outbox.events set available_at = now(), created_at = now() - interval '1 minute' where sequence = 1") // now it is due
 	table.insert(1, "ordering_key", "'a'")
 	if claim, _ := table.claimFresh(s, plenty); len(claim.Events) > 0 {
@@ -272,7 +272,7 @@ func TestScheduledAndRedeliveredEventsTakeTheirPlace(t *testing.T) {
 	if got := sequences(due.Events); !slices.Equal(got, []int64{1, 2}) {
 		t.Fatalf("claimed %v, want the scheduled event and the redelivered one", got)
 	}
-	table.settle(s, due, event.Settlement{Status: event.Published})
+	table.mark(s, due, event.Mark{Status: event.Published})
 	table.release(s, "a")
 	if got := sequences(table.claimDue(s, false).Events); !slices.Equal(got, []int64{3}) {
 		t.Errorf("claimed %v, want 3", got)
@@ -289,7 +289,7 @@ func TestEventSentAgainLaterIsNotOvertaken(t *testing.T) {
 	first, _ := table.claimFresh(s, plenty)
 	table.insert(1, "ordering_key", "'a'")
 	table.claimFresh(s, plenty)
-	table.settle(s, first, event.Settlement{Status: event.Dead})
+	table.mark(s, first, event.Mark{Status: event.Dead})
 	table.exec("select outbox.redeliver(array(select id from outbox.events where status = 'DEAD' order by sequence), 'test', rate => 0.001)")
 	if n := one[int](table, "select count(*) from outbox.events where sequence = 2 and available_at > now() + interval '10 minutes'"); n != 1 {
 		t.Fatal("the DEAD event is not scheduled for later")
@@ -320,7 +320,7 @@ func TestOpenTransactionKeepsNobodyWaiting(t *testing.T) {
 	if got := sequences(second.Events); !slices.Equal(got, []int64{2}) {
 		t.Fatalf("claimed %v while the transaction with event 1 was open, want 2", got)
 	}
-	table.settle(s, second, event.Settlement{Status: event.Published})
+	table.mark(s, second, event.Mark{Status: event.Published})
 	if err := open.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}

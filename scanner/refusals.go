@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 const (
@@ -44,9 +44,9 @@ type refusedEvents struct {
 
 // refusedEvent is one event that the database refused to read or change, with the error and the time of the next try.
 type refusedEvent struct {
-	id         uuid.UUID
-	sequence   int64            // sequence number if the event was refused in a claim of new events; 0 for other operations
-	settlement event.Settlement // the outcome that Settle could not write; empty for other operations
+	id       uuid.UUID
+	sequence int64      // sequence number if the event was refused in a claim of new events; 0 for other operations
+	mark     event.Mark // the outcome that Mark could not write; empty for other operations
 
 	lastError      *pgconn.PgError // error of the last try; if it is not from PostgreSQL, only Message is set
 	firstRefusedAt time.Time
@@ -175,14 +175,14 @@ func (r *refusedEvents) claimedEvents() (events []ClaimedEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, e := range r.events {
-		events = append(events, ClaimedEvent{ID: id, ClaimID: e.settlement.ClaimID})
+		events = append(events, ClaimedEvent{ID: id, ClaimID: e.mark.ClaimID})
 	}
 	return events
 }
 
 // refusedByOperation returns the refused events of each operation.
 func (s *Scanner) refusedByOperation() []*refusedEvents {
-	return []*refusedEvents{&s.refusedClaims, &s.refusedSettles, &s.refusedTakeovers}
+	return []*refusedEvents{&s.refusedClaims, &s.refusedMarks, &s.refusedTakeovers}
 }
 
 // CountRefused returns the number of refused events (see event.Refusal). allRefusedErr is not nil if the database refuses every event now.

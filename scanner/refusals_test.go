@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // refuse adds a trigger that raises an error for some changes of events. It returns a function that drops the trigger.
@@ -27,27 +27,27 @@ func (t *table) statuses() string {
 		from (select status, count(*) as n from outbox.events group by 1) s`)
 }
 
-func outcomes(claim Claim, outcome func(i int) event.Settlement) []event.Settlement {
-	var settlements []event.Settlement
+func outcomes(claim Claim, outcome func(i int) event.Mark) []event.Mark {
+	var marks []event.Mark
 	for i, e := range claim.Events {
 		o := outcome(i)
 		o.ID, o.ClaimID = e.ID, claim.ID
-		settlements = append(settlements, o)
+		marks = append(marks, o)
 	}
-	return settlements
+	return marks
 }
 
-func published(int) event.Settlement { return event.Settlement{Status: event.Published} }
+func published(int) event.Mark { return event.Mark{Status: event.Published} }
 
-// someFail returns an outcome for the i-th event. Every tenth fails, and only settle.sql can settle these.
-func someFail(i int) event.Settlement {
+// someFail returns an outcome for the i-th event. Every tenth fails, and only mark.sql can mark these.
+func someFail(i int) event.Mark {
 	if i%10 == 0 {
-		return event.Settlement{Status: event.Failed, Delay: time.Hour, Verdict: event.Returned, Error: "no queue"}
+		return event.Mark{Status: event.Failed, Delay: time.Hour, Verdict: event.Returned, Error: "no queue"}
 	}
 	return published(i)
 }
 
-// If the database refuses to change some events, the others are settled, with each of the three statements. The refused ones are settled
+// If the database refuses to change some events, the others are marked, with each of the three statements. The refused ones are marked
 // after the cause is gone.
 func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 	t.Parallel()
@@ -55,9 +55,9 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 	for _, test := range []struct {
 		name, operation, when string
 		retention             time.Duration
-		outcome               func(int) event.Settlement
+		outcome               func(int) event.Mark
 		refused               int
-		meanwhile, settled    string
+		meanwhile, marked     string
 	}{
 		{"one mark", "update", "new.status = 'PUBLISHED' and new.aggregate_id = '13'", time.Hour, published, 1, "1999 PUBLISHED, 1 PUBLISHING", "2000 PUBLISHED"},
 		{"every other mark", "update", "new.status = 'PUBLISHED' and new.sequence % 2 = 0", time.Hour, published, 1000, "1000 PUBLISHED, 1000 PUBLISHING", "2000 PUBLISHED"},
@@ -65,7 +65,7 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 		{"every failure", "update", "new.status = 'FAILED'", time.Hour, someFail, 200, "1800 PUBLISHED, 200 PUBLISHING", "200 FAILED, 1800 PUBLISHED"},
 		{"one deletion", "delete", "old.aggregate_id = '13'", 0, published, 1, "1 PUBLISHED", "none"},
 		{
-			// This looks like an outage, but other events are settled.
+			// This looks like an outage, but other events are marked.
 			"one that ends its session", "update", "new.status = 'PUBLISHED' and new.aggregate_id = '13' and pg_terminate_backend(pg_backend_pid())",
 			time.Hour, published, 1, "1999 PUBLISHED, 1 PUBLISHING", "2000 PUBLISHED",
 		},
@@ -82,7 +82,7 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 			var left map[uuid.UUID]error
 			table.eventually("the others are written back", func() bool {
 				var err error
-				left, err = s.Settle(t.Context(), outcomes(claim, test.outcome))
+				left, err = s.Mark(t.Context(), outcomes(claim, test.outcome))
 				return err == nil
 			})
 			if len(left) != test.refused {
@@ -96,10 +96,10 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 			}
 			drop()
 			table.eventually("the cause is gone", func() bool {
-				if _, err := s.SettleRefused(t.Context()); err != nil {
+				if _, err := s.MarkRefused(t.Context()); err != nil {
 					t.Error(err)
 				}
-				return table.statuses() == test.settled
+				return table.statuses() == test.marked
 			})
 			if n, _ := s.CountRefused(); n != 0 {
 				t.Errorf("%d still refused", n)
@@ -108,7 +108,7 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 	}
 }
 
-// If a function is missing that is only needed for failed events, PUBLISHED events are settled nevertheless.
+// If a function is missing that is only needed for failed events, PUBLISHED events are marked nevertheless.
 func TestMissingGrantHoldsUpOnlyWhatNeedsIt(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
@@ -116,13 +116,13 @@ func TestMissingGrantHoldsUpOnlyWhatNeedsIt(t *testing.T) {
 	table.insert(100)
 	claim, _ := table.claimFresh(s, plenty)
 	table.exec("alter function outbox.extend_timeline rename to hidden")
-	left, err := s.Settle(t.Context(), outcomes(claim, someFail))
+	left, err := s.Mark(t.Context(), outcomes(claim, someFail))
 	if got := table.statuses(); err != nil || len(left) != 10 || got != "90 PUBLISHED, 10 PUBLISHING" {
 		t.Errorf("%d left, %v, %s", len(left), err, got)
 	}
 	table.exec("alter function outbox.hidden rename to extend_timeline")
 	table.eventually("the grant is there", func() bool {
-		_, _ = s.SettleRefused(t.Context())
+		_, _ = s.MarkRefused(t.Context())
 		return table.statuses() == "10 FAILED, 90 PUBLISHED"
 	})
 }
@@ -130,7 +130,7 @@ func TestMissingGrantHoldsUpOnlyWhatNeedsIt(t *testing.T) {
 // If another session locks an event, only this event waits.
 func TestLockedEventHoldsUpNoOthers(t *testing.T) {
 	t.Parallel()
-	for name, outcome := range map[string]func(int) event.Settlement{"published": published, "some fail": someFail} {
+	for name, outcome := range map[string]func(int) event.Mark{"published": published, "some fail": someFail} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			table := newTable(t)
@@ -147,7 +147,7 @@ func TestLockedEventHoldsUpNoOthers(t *testing.T) {
 			if _, err := forgotten.Exec(t.Context(), "select from outbox.events where sequence in (12, 345) for update"); err != nil {
 				t.Fatal(err)
 			}
-			left, err := s.Settle(t.Context(), outcomes(claim, outcome))
+			left, err := s.Mark(t.Context(), outcomes(claim, outcome))
 			if err != nil || len(left) != 2 {
 				t.Errorf("%d left, %v", len(left), err)
 			}
@@ -168,7 +168,7 @@ func TestLockedEventHoldsUpNoOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 			table.eventually("the lock is gone", func() bool {
-				_, _ = s.SettleRefused(t.Context())
+				_, _ = s.MarkRefused(t.Context())
 				return one[int](table, "select count(*) from outbox.events where status = 'PUBLISHING'") == 0
 			})
 		})
@@ -299,7 +299,7 @@ func TestReferencedEventsHoldUpNoPruning(t *testing.T) {
 	s := table.scanner(o)
 	table.insert(1000)
 	claim, _ := table.claimFresh(s, plenty)
-	table.settle(s, claim, event.Settlement{Status: event.Published})
+	table.mark(s, claim, event.Mark{Status: event.Published})
 	table.exec("create table invoices (event uuid references outbox.events); insert into invoices select id from outbox.events where sequence % 100 = 0")
 	pruned, _, err := s.Prune(t.Context())
 	if err != nil || pruned.Deleted != 990 || pruned.Refused != 10 || pruned.RefusalError == nil {
@@ -321,12 +321,12 @@ func TestEventFromTheFutureComesBackInTime(t *testing.T) {
 			s := table.scanner(defaults())
 			table.insert(1, "created_at", created)
 			claim, _ := table.claimFresh(s, plenty)
-			table.settle(s, claim, event.Settlement{Status: event.Failed, Delay: time.Millisecond, Error: "no queue"})
+			table.mark(s, claim, event.Mark{Status: event.Failed, Delay: time.Millisecond, Error: "no queue"})
 			table.eventually("it is due", func() bool {
 				claim = table.claimDue(s, false)
 				return len(claim.Events) == 1
 			})
-			if lost := table.settle(s, claim, event.Settlement{Status: event.Dead, Error: "no"}); lost != 0 {
+			if lost := table.mark(s, claim, event.Mark{Status: event.Dead, Error: "no"}); lost != 0 {
 				t.Error("lost")
 			}
 			table.insert(1, "created_at", created)
@@ -342,7 +342,7 @@ func TestEventFromTheFutureComesBackInTime(t *testing.T) {
 			table.insert(2, "created_at", created, "ordering_key", "'key'")
 			claim, _ = table.claimFresh(s, Limit{Events: 1, Bytes: 1})
 			table.claimFresh(s, plenty)
-			table.settle(s, claim, event.Settlement{Status: event.Published})
+			table.mark(s, claim, event.Mark{Status: event.Published})
 			table.release(s, "key")
 			if due := table.claimDue(s, false); len(due.Events) != 1 {
 				t.Errorf("%d due after the earlier one with the same key", len(due.Events))

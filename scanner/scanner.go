@@ -54,11 +54,11 @@ type Scanner struct {
 	candidateLimit candidateLimit
 	prunePosition  prunePosition
 	failedClaims   int          // number of claims that have failed since the last successful one
-	failedSettles  atomic.Int32 // number of calls of Settle that have failed since the last successful one
+	failedMarks    atomic.Int32 // number of calls of Mark that have failed since the last successful one
 
 	// These lists contain events whose rows the database refuses to change, although it changes other rows. There is a list for each
 	// operation: claiming events, writing their outcomes, and taking them over from a dead relay.
-	refusedClaims, refusedSettles, refusedTakeovers refusedEvents
+	refusedClaims, refusedMarks, refusedTakeovers refusedEvents
 }
 
 // MinConns is the minimum size of a Scanner's connection pool. These eight tasks may run a statement at the same time, and none should have
@@ -75,7 +75,7 @@ func New(ctx context.Context, poolConfig *pgxpool.Config, opts Options) (*Scanne
 	s := &Scanner{
 		opts: opts, statements: statements, frontier: newFrontier(), candidateLimit: newCandidateLimit(),
 		refusedClaims:    refusedEvents{operation: "claiming"},
-		refusedSettles:   refusedEvents{operation: "marking"},
+		refusedMarks:     refusedEvents{operation: "marking"},
 		refusedTakeovers: refusedEvents{operation: "taking over from a dead relay"},
 	}
 	s.behindPooler.Store(opts.BehindPooler)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
@@ -36,14 +36,14 @@ func TestOldSnapshotMakesNothingSlower(t *testing.T) {
 	o := defaults()
 	o.Lease = time.Second // claimed due events are in the events_due index at the end of their lease
 	s := named.scanner(o)
-	published := event.Settlement{Status: event.Published}
+	published := event.Mark{Status: event.Published}
 	table.insert(dead)
 	table.insert(dead, "available_at", "now() + interval '1 microsecond'")
 	for left := 2 * dead; left > 0; {
 		fresh, _ := table.claimFresh(s, plenty)
 		due := table.claimDue(s, false)
-		table.settle(s, fresh, published)
-		table.settle(s, due, published)
+		table.mark(s, fresh, published)
+		table.mark(s, due, published)
 		left -= len(fresh.Events) + len(due.Events)
 	}
 	if _, _, err := s.ClaimFresh(t.Context(), true, plenty); err != nil { // searches from the start of the index, as a scan does

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // suppress adds a trigger that prevents some changes of events without an error. It returns a function that drops the trigger.
@@ -50,11 +50,11 @@ func TestSuppressedClaimsHoldUpNoOthers(t *testing.T) {
 	table.eventually("the cause is gone", func() bool { claim(); return claimed == 100 })
 }
 
-// A trigger may prevent that an event is settled, without an error. The relay must neither count the event as PUBLISHED nor as lost to
+// A trigger may prevent that an event is marked, without an error. The relay must neither count the event as PUBLISHED nor as lost to
 // another relay.
 func TestSuppressedMarksAreRetried(t *testing.T) {
 	t.Parallel()
-	for name, outcome := range map[string]func(int) event.Settlement{"published": published, "some fail": someFail} {
+	for name, outcome := range map[string]func(int) event.Mark{"published": published, "some fail": someFail} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			table := newTable(t)
@@ -62,14 +62,14 @@ func TestSuppressedMarksAreRetried(t *testing.T) {
 			table.insert(100)
 			claim, _ := table.claimFresh(s, plenty)
 			drop := table.suppress("new.status <> 'PUBLISHING' and new.aggregate_id in ('1', '2')") // someFail lets event 1 fail
-			left, err := s.Settle(t.Context(), outcomes(claim, outcome))
+			left, err := s.Mark(t.Context(), outcomes(claim, outcome))
 			if err != nil || len(left) != 2 {
 				t.Errorf("%d left, want 2; %v", len(left), err)
 			}
 			table.oneCause(s, 2)
 			drop()
 			table.eventually("the cause is gone", func() bool {
-				if _, err := s.SettleRefused(t.Context()); err != nil {
+				if _, err := s.MarkRefused(t.Context()); err != nil {
 					t.Error(err)
 				}
 				return one[int](table, "select count(*) from outbox.events where status = 'PUBLISHING'") == 0

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 const summary = `select coalesce(string_agg(concat_ws(' ', e->>'n', e->>'outcome', e->>'attempt', e->>'code', e->>'relay', e->>'times',
@@ -18,7 +18,7 @@ func TestTimelineHasEachFailedAttempt(t *testing.T) {
 	o.Instance = "here/1"
 	s := table.scanner(o)
 	table.insert(1)
-	attempt := func(outcome event.Settlement) {
+	attempt := func(outcome event.Mark) {
 		t.Helper()
 		table.exec("update outbox.events set available_at = created_at where status <> 'DEAD'")
 		table.exec("update outbox.events set status = 'PENDING' where status = 'FAILED'")
@@ -26,7 +26,7 @@ func TestTimelineHasEachFailedAttempt(t *testing.T) {
 		if err != nil || len(claim.Events) != 1 {
 			t.Fatalf("%+v, %v", claim, err)
 		}
-		table.settle(s, claim, outcome)
+		table.mark(s, claim, outcome)
 	}
 	want := func(timeline string) {
 		t.Helper()
@@ -34,17 +34,17 @@ func TestTimelineHasEachFailedAttempt(t *testing.T) {
 			t.Errorf("got  %s\nwant %s", got, timeline)
 		}
 	}
-	outage := event.Settlement{Status: event.Pending, Verdict: event.Unsent, IgnoreAttempt: true, Error: "away"}
+	outage := event.Mark{Status: event.Pending, Verdict: event.Unsent, IgnoreAttempt: true, Error: "away"}
 	for range 3 {
 		attempt(outage)
 	}
 	want("1 unsent 1 here/1 3 away")
-	attempt(event.Settlement{Status: event.Failed, Delay: time.Hour, Verdict: event.Returned, Code: 312, Error: "no queue"})
-	attempt(event.Settlement{Status: event.Pending, Verdict: event.Unknown, IgnoreAttempt: true, Error: "cut"})
+	attempt(event.Mark{Status: event.Failed, Delay: time.Hour, Verdict: event.Returned, Code: 312, Error: "no queue"})
+	attempt(event.Mark{Status: event.Pending, Verdict: event.Unknown, IgnoreAttempt: true, Error: "cut"})
 	attempt(outage)
 	const sofar = "1 unsent 1 here/1 3 away; 2 returned 1 312 here/1 no queue until; 3 unknown 2 here/1 cut; 4 unsent 2 here/1 away"
 	want(sofar)
-	attempt(event.Settlement{Status: event.Published})
+	attempt(event.Mark{Status: event.Published})
 	want(sofar)
 }
 
@@ -54,7 +54,7 @@ func TestTimelineOfTheHappyPathIsNull(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(2)
 	claim, _ := table.claimFresh(s, plenty)
-	_, err := s.Settle(t.Context(), []event.Settlement{
+	_, err := s.Mark(t.Context(), []event.Mark{
 		{ID: claim.Events[0].ID, ClaimID: claim.ID, Status: event.Published},
 		{ID: claim.Events[1].ID, ClaimID: claim.ID, Status: event.Dead, Verdict: event.Unsendable},
 	})

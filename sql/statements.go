@@ -22,11 +22,11 @@ type Statements struct {
 	FindExpired      string
 	ExpireLeases     string
 	RenewLeases      string
-	Settle           string
-	SettlePublished  string
+	Mark             string
+	MarkPublished    string
 	DeletePublished  string
 	MarkBeforeDelete string
-	FindUnsettled    string
+	FindUnmarked     string
 	FindLocked       string
 	RetryWaiting     string
 	Release          string

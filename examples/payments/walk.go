@@ -30,7 +30,7 @@ var points = []string{
 	"relay: claimed",
 	"relay: sent",
 	"relay: confirmed",
-	"relay: settled",
+	"relay: marked",
 	"merchant: inbox row, no ledger entry",
 	"merchant: not committed",
 	"merchant: committed, not acknowledged",

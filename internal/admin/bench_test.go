@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // BenchmarkFiveMillion reads a table of 5,000,000 events from the last three days. Nearly all are PUBLISHED, 20,000 wait, and 8,000 have

@@ -1,7 +1,7 @@
 package admin
 
 import (
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // Delay says how long it took to publish an event after it became due, and if it was late, why.

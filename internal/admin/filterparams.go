@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // FilterParams is a Filter as the user has written it, in the flags of a command or in a request to the API. Parse converts it.

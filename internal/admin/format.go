@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // FormatDuration formats a duration with the precision that people need: 850ms, 12s, 5m10s, 3h20m, 12d.

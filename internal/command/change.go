@@ -14,9 +14,9 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/term"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // RedeliverCommand makes relays publish events again.

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/outbox-relay/outbox-relay/internal/relay"
+	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -24,7 +24,7 @@ type monitor struct {
 	registry *prometheus.Registry
 	pub      *publisher.Publisher
 	lis      *listener.Listener // nil with --wake=none
-	relay    *relay.Relay
+	relay    *dispatch.Relay
 	setup    *setupCheck
 	started  atomic.Bool // whether the relay has begun to send events, because the database has answered and has the right schema
 	pprof    bool        // whether to serve Go's profiles under /debug/pprof/
@@ -33,7 +33,7 @@ type monitor struct {
 // newMonitor returns a monitor. It also adds metrics to registry, such as the number of events in the table and the state of the
 // connections.
 func newMonitor(
-	registry *prometheus.Registry, r *relay.Relay, sc *scanner.Scanner, pub *publisher.Publisher, lis *listener.Listener,
+	registry *prometheus.Registry, r *dispatch.Relay, sc *scanner.Scanner, pub *publisher.Publisher, lis *listener.Listener,
 	setup *setupCheck, pprof bool, log *slog.Logger,
 ) *monitor {
 	registry.MustRegister(newGaugeCollector(sc.ReadGauges, log))

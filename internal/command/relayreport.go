@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // printRelayReport prints the last report that a relay has saved in the database. The report says how the relay found its events, and

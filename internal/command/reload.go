@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/relay"
+	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 )
 
 // reloader reads the config file again when the relay receives SIGHUP, and applies the settings that can change while the relay runs.
@@ -17,7 +17,7 @@ import (
 type reloader struct {
 	current config.Settings // the settings that the relay uses now
 	env     *Env
-	relay   *relay.Relay
+	relay   *dispatch.Relay
 	log     *slog.Logger
 }
 

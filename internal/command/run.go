@@ -19,8 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
-	"github.com/outbox-relay/outbox-relay/internal/relay"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -85,7 +85,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		return err
 	}
 	var lis *listener.Listener
-	var listenerOrNil relay.Listener // nil with --wake=none; an interface that contains a nil *Listener would not be nil
+	var listenerOrNil dispatch.Listener // nil with --wake=none; an interface that contains a nil *Listener would not be nil
 	if c.Wake == "notify" {
 		listenerConfig, err := c.listenerConnConfig(poolConfig, instance)
 		if err != nil {
@@ -105,14 +105,14 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	defer closeTracer()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r := relay.New(relay.Options{
+	r := dispatch.New(dispatch.Options{
 		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Lease: c.Lease, Grace: c.Grace,
-		Policy: relay.Policy{
+		Policy: dispatch.Policy{
 			MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
-			Unroutable: relay.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.AfterDead == "continue",
+			Unroutable: dispatch.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.AfterDead == "continue",
 		},
 		MaxInFlight: c.maxInFlight(), MaxInFlightBytes: maxBytesInFlight,
-		Logger: componentLogger(log, "relay"), Metrics: relay.NewMetrics(registry), Trace: trace,
+		Logger: componentLogger(log, "relay"), Metrics: dispatch.NewMetrics(registry), Trace: trace,
 		RetryRequests: pub.RetryRequests(),
 	}, sc, sc, pub, listenerOrNil)
 
@@ -156,8 +156,8 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		goroutines.Go(func() { lis.Run(connCtx) })
 	}
 	mon.started.Store(true)
-	unsettled := r.Run(ctx) // number of events whose outcome was not saved; no error, because they are sent again when their lease ends
-	log.Info("stopped", "cause", context.Cause(ctx), "unsettled", unsettled)
+	unmarked := r.Run(ctx) // number of events whose outcome was not saved; no error, because they are sent again when their lease ends
+	log.Info("stopped", "cause", context.Cause(ctx), "unsettled", unmarked)
 	return nil
 }
 

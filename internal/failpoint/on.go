@@ -9,7 +9,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // suspend suspends the process with SIGSTOP when it is called for the first time, and returns after a test has resumed it with SIGCONT.

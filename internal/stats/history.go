@@ -3,7 +3,7 @@ package stats
 import (
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // historyLength is the number of minutes in a history, including the current minute.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/tracing/tracingtest"
 )
 

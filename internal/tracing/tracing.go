@@ -26,7 +26,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/outbox-relay/outbox-relay/internal/event"
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // Options configure a Tracer. You can also set the environment variables of the OpenTelemetry SDK, such as OTEL_EXPORTER_OTLP_HEADERS,

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // chart is the data for two bar charts of the last hour: the number of events published in each minute, and their lag. Each is an SVG image

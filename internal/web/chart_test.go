@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 func TestChart(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // eventData is the data of the event template.

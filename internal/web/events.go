@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // eventsPerPage is the number of events in a list.

@@ -5,8 +5,8 @@ import (
 	"html/template"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/event"
 )
 
 // functions contains the Go functions that the HTML templates can call. The keys are the names of the functions in the templates.

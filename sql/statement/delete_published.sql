@@ -1,4 +1,4 @@
--- Deletes events that were published. If the retention is 0, the relay runs this instead of settle_published.sql.
+-- Deletes events that were published. If the retention is 0, the relay runs this instead of mark_published.sql.
 --   @event_ids   the events
 --   @claim_ids   for each event: the claim that it belongs to
 delete from only {{.schema}}.events e

@@ -1,5 +1,5 @@
 -- Marks events as PUBLISHED before delete_published.sql deletes them, but only if the table has a trigger on DELETE. Such a trigger may
--- archive PUBLISHED events with their time (docs/commands.md). The parameters are those of settle_published.sql:
+-- archive PUBLISHED events with their time (docs/commands.md). The parameters are those of mark_published.sql:
 --   @event_ids, @claim_ids, @since_claims, @wakes
 update only {{.schema}}.events e
 set status = 'PUBLISHED', published_at = clock_timestamp(), claim_expires_at = null, redeliver_to_queue = null,

@@ -1,5 +1,5 @@
 -- Extends the leases of events that a relay is still working on. It skips events that another statement has locked. That statement is about
--- to settle them or to take them over, and waiting for its locks could cause a deadlock.
+-- to mark them or to take them over, and waiting for its locks could cause a deadlock.
 --   @event_ids   the events
 --   @claim_ids   for each event: the claim that it belongs to
 --   @lease       seconds until the claims expire

@@ -46,9 +46,9 @@ func (l *lab) measure(ctx context.Context) (map[*experiment]*cost, error) {
 }
 
 func (l *lab) measureIdle(ctx context.Context, costs map[*experiment]*cost) error {
-	const settling = time.Second // so that the statements at the start of the relays are not counted
-	l.report.printf("Nobody orders for %s ...", settling+l.Window)
-	if err := sleep(ctx, settling); err != nil {
+	const quietTime = time.Second // so that the statements at the start of the relays are not counted
+	l.report.printf("Nobody orders for %s ...", quietTime+l.Window)
+	if err := sleep(ctx, quietTime); err != nil {
 		return err
 	}
 	began := time.Now()

@@ -1,0 +1,97 @@
+package dispatch
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+)
+
+// reminderInterval is the time between two log lines about a problem that lasts.
+const reminderInterval = time.Minute
+
+// outageLog logs outages of the database: one line when the first operation fails, one a minute while any operation fails, and one when all
+// work again. Each operation has a name, such as "claiming". Any goroutine may call the methods.
+type outageLog struct {
+	log *slog.Logger
+
+	mu       sync.Mutex
+	failing  map[string]error // last error of each operation that fails, by the name of the operation
+	began    time.Time        // when the outage began
+	loggedAt time.Time        // when the last line was logged
+}
+
+// recordFailure records that an operation failed with err.
+func (o *outageLog) recordFailure(operation string, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	now := time.Now()
+	switch {
+	case len(o.failing) == 0:
+		o.failing = map[string]error{}
+		o.began, o.loggedAt = now, now
+		o.log.Warn("waiting for the database", "while", operation, "error", err)
+	case now.Sub(o.loggedAt) >= reminderInterval:
+		o.loggedAt = now
+		o.log.Warn("still waiting for the database", "while", operation, "error", err, "down_for", now.Sub(o.began).Round(time.Second))
+	}
+	o.failing[operation] = err
+}
+
+// recordSuccess records that an operation works.
+func (o *outageLog) recordSuccess(operation string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.failing[operation] == nil {
+		return
+	}
+	if delete(o.failing, operation); len(o.failing) == 0 {
+		o.log.Info("database works again", "down_for", time.Since(o.began).Round(time.Millisecond))
+	}
+}
+
+// err returns the last error of an operation that fails, or nil if all operations work.
+func (o *outageLog) err() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, err := range o.failing {
+		return err
+	}
+	return nil
+}
+
+// operationRetry helps a goroutine to repeat an operation on the database until it succeeds. It waits after each failure, with back-off,
+// and reports failures and successes to the outageLog. Only this goroutine may use it.
+type operationRetry struct {
+	outage    *outageLog
+	operation string
+	backoff   *backoff.ExponentialBackOff
+}
+
+func (r *Relay) newRetry(operation string) *operationRetry {
+	b := backoff.NewExponentialBackOff()
+	b.InitialInterval, b.MaxInterval = 50*time.Millisecond, 3*time.Second // jitter makes a delay up to a half longer, so it is below 5 s
+	return &operationRetry{outage: &r.outage, operation: operation, backoff: b}
+}
+
+// waitAfterFailure records a failure, and waits until it is time to try again. It returns false if ctx is done.
+func (r *operationRetry) waitAfterFailure(ctx context.Context, err error) bool {
+	if ctx.Err() != nil {
+		return false
+	}
+	r.outage.recordFailure(r.operation, err)
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(r.backoff.NextBackOff()):
+		return true
+	}
+}
+
+// recordSuccess records that the operation works, and resets the back-off.
+func (r *operationRetry) recordSuccess() {
+	r.outage.recordSuccess(r.operation)
+	r.backoff.Reset()
+}

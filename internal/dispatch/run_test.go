@@ -1,0 +1,351 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+// fakes implements Outbox, Maintenance and Broker. Tests can make it fail at any moment, which real servers can't.
+type fakes struct {
+	mu      sync.Mutex
+	pending []event.Event
+	claims  int
+	// notifiedClaims is the number of calls of ClaimNotified.
+	notifiedClaims int
+	marked         []event.Mark
+
+	claimErr error
+	markErr  error
+	marks    int
+	lost     int // number of events whose lease Mark reports as lost
+	verdict  event.Verdict
+	mute     bool          // whether no confirm comes
+	frozen   bool          // whether claims get no answer
+	slow     time.Duration // the duration of a full scan
+	scanned  int           // the number of full scans that were finished
+	ready    chan struct{}
+
+	suspects        []event.Event
+	renewals        int
+	slowMaintenance time.Duration // the duration of Prune and ExpireLeases
+	expireErr       error
+	takeovers       int // calls of ExpireLeases
+	released        []string
+}
+
+func (f *fakes) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+func (f *fakes) ClaimFresh(ctx context.Context, fromStart bool, limit scanner.Limit) (c scanner.Claim, l scanner.DatabaseState, err error) {
+	if f.frozen {
+		<-ctx.Done()
+		return c, l, ctx.Err()
+	}
+	if fromStart {
+		select {
+		case <-time.After(f.slow):
+			f.locked(func() { f.scanned++ })
+		case <-ctx.Done():
+			return c, l, ctx.Err()
+		}
+	}
+	f.locked(func() {
+		f.claims++
+		if err = f.claimErr; err != nil {
+			return
+		}
+		n := min(limit.Events, len(f.pending))
+		c = scanner.Claim{ID: uuid.New(), Events: f.pending[:n], More: n == limit.Events}
+		f.pending = f.pending[n:]
+		if len(f.suspects) > 0 {
+			l.NextDue = new(time.Duration)
+		}
+	})
+	return c, l, err
+}
+
+func (f *fakes) ClaimNotified(ctx context.Context, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
+	f.locked(func() { f.notifiedClaims++ })
+	return f.ClaimFresh(ctx, false, limit)
+}
+
+func (f *fakes) ClaimDue(_ context.Context, suspects bool, _ scanner.Limit) (c scanner.Claim, left scanner.DueState, _ error) {
+	f.locked(func() {
+		if left.HasSuspects = len(f.suspects) > 0; left.HasSuspects && suspects {
+			c, f.suspects = scanner.Claim{ID: uuid.New(), Events: f.suspects[:1]}, f.suspects[1:]
+		}
+	})
+	return c, left, nil
+}
+
+func (f *fakes) Mark(_ context.Context, s []event.Mark) (left map[uuid.UUID]error, err error) {
+	f.locked(func() {
+		f.marks++
+		if err = f.markErr; err == nil {
+			f.marked = append(f.marked, s...)
+			left = map[uuid.UUID]error{}
+			for i := range f.lost {
+				left[s[i].ID] = scanner.ErrLeaseLost
+			}
+		}
+	})
+	return left, err
+}
+
+func (f *fakes) RetryWaiting(context.Context, event.WaitingFilter, time.Duration) (int, error) {
+	return 0, nil
+}
+
+func (f *fakes) Release(_ context.Context, keys []string) (int, error) {
+	f.locked(func() { f.released = append(f.released, keys...) })
+	return 0, nil
+}
+
+func (f *fakes) FindReleasable(context.Context) ([]string, error) { return nil, nil }
+
+func (f *fakes) RenewLeases(context.Context, []scanner.ClaimedEvent) (err error) {
+	f.locked(func() { f.renewals++; err = f.markErr })
+	return err
+}
+
+func (f *fakes) ExpireLeases(context.Context) ([]scanner.ExpiredEvent, error) {
+	f.locked(func() { f.takeovers++ })
+	time.Sleep(f.slowMaintenance)
+	return nil, f.expireErr
+}
+
+func (f *fakes) Prune(context.Context) (scanner.PruneResult, time.Duration, error) {
+	time.Sleep(f.slowMaintenance)
+	return scanner.PruneResult{}, time.Minute, nil
+}
+func (f *fakes) MarkRefused(context.Context) (int, error) { return 0, nil }
+func (f *fakes) CountRefused() (int, error)               { return 0, nil }
+func (f *fakes) NewlyRefused() []event.Refusal            { return nil }
+
+func (f *fakes) SaveReport(context.Context, event.Report) error { return nil }
+
+func (f *fakes) Ready() <-chan struct{} { return f.ready }
+
+// Publish returns outcomes with f.verdict at once. With f.mute, or if the first event has the type "mute", the outcomes are Unknown at the
+// end of ctx.
+func (f *fakes) Publish(sending context.Context, events []event.Event) Await {
+	unsent := sending.Err() != nil
+	mute := f.mute || events[0].Type == "mute"
+	return func(ctx context.Context) []event.Outcome {
+		outcomes := make([]event.Outcome, len(events))
+		if unsent {
+			return outcomes
+		}
+		verdict := f.verdict
+		if mute {
+			<-ctx.Done()
+			verdict = event.Unknown
+		}
+		for i := range outcomes {
+			outcomes[i].Verdict = verdict
+		}
+		return outcomes
+	}
+}
+
+func (f *fakes) count(status event.Status) (n int) {
+	f.locked(func() {
+		for _, s := range f.marked {
+			if s.Status == status {
+				n++
+			}
+		}
+	})
+	return n
+}
+
+func opened() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}
+
+// run starts a relay in a synctest bubble. stop ends it, and returns how long that took and how many events were left unmarked.
+func run(t *testing.T, f *fakes) (stop func() (took time.Duration, unmarked int)) {
+	t.Helper()
+	r := New(Options{
+		ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy,
+		MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
+		Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+	}, f, f, f, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	returned := make(chan int, 1)
+	go func() { returned <- r.Run(ctx) }()
+	return func() (time.Duration, int) {
+		began := time.Now()
+		cancel()
+		unmarked := <-returned
+		return time.Since(began), unmarked
+	}
+}
+
+func TestMarkingIsRetriedUntilTheDatabaseWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), pending: make([]event.Event, 25), verdict: event.Acked, markErr: errors.New("away")}
+		stop := run(t, f)
+		time.Sleep(10 * time.Minute)
+		f.locked(func() {
+			if f.marks < 100 || f.marks > 300 {
+				t.Errorf("tried %d times in ten minutes", f.marks)
+			}
+			f.markErr = nil
+		})
+		time.Sleep(10 * time.Second)
+		if n := f.count(event.Published); n != 25 {
+			t.Errorf("%d PUBLISHED, want 25", n)
+		}
+		if took, unmarked := stop(); unmarked != 0 || took > time.Second {
+			t.Errorf("ended with %d events unmarked after %s", unmarked, took)
+		}
+	})
+}
+
+// If events can't be marked after a short outage, an earlier try has marked them, and its answer was lost. After an outage that is longer
+// than the lease, another relay may have taken them over.
+func TestLeaseIsLostOnlyAfterItHasEnded(t *testing.T) {
+	for away, want := range map[time.Duration]bool{10 * time.Second: false, 50 * time.Second: false, 5 * time.Minute: true} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			f := &fakes{markErr: errors.New("away"), lost: 1}
+			r := New(Options{
+				Lease: time.Minute, Policy: policy, Metrics: NewMetrics(prometheus.NewRegistry()),
+				Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			}, f, f, f, nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			go r.maintain(ctx)
+			go r.keepLeases(ctx)
+			time.AfterFunc(away, func() { f.locked(func() { f.markErr = nil }) })
+			sent := batchOf(1)
+			sent.reason, sent.outcomes = ReasonStart, []event.Outcome{{Verdict: event.Acked}}
+			r.window.add(sent)
+			r.markBatches(ctx, []*batch{sent}, r.newRetry("marking"))
+			cancel()
+			synctest.Wait()
+			if said := strings.Contains(log.String(), "lease lost"); said != want {
+				t.Errorf("away for %s: lease lost %t, want %t\n%s", away, said, want, log.String())
+			}
+		})
+	}
+}
+
+func TestUnmarkedEventsAreCountedAtTheEndOfTheGrace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), pending: make([]event.Event, 5), verdict: event.Acked, markErr: errors.New("away")}
+		stop := run(t, f)
+		time.Sleep(time.Minute)
+		took, unmarked := stop()
+		if unmarked != 5 || took != 20*time.Second {
+			t.Errorf("ended with %d events unmarked after %s, want 5 at the end of the grace", unmarked, took)
+		}
+	})
+}
+
+func TestFailedClaimsAreRetriedWithBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), claimErr: errors.New("away")}
+		stop := run(t, f)
+		time.Sleep(10 * time.Minute)
+		f.locked(func() {
+			if f.claims < 100 || f.claims > 300 {
+				t.Errorf("%d claims in ten minutes", f.claims)
+			}
+		})
+		if took, unmarked := stop(); unmarked != 0 || took > time.Second {
+			t.Errorf("ended with %d events unmarked after %s", unmarked, took)
+		}
+	})
+}
+
+// With a longer lease claims have more time, so that very large events can be claimed.
+func TestClaimTimeoutDependsOnTheLease(t *testing.T) {
+	for lease, want := range map[time.Duration]time.Duration{time.Minute: 15 * time.Second, 20 * time.Minute: 5 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fakes{frozen: true}
+			r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry())}, f, f, f, nil)
+			began := time.Now()
+			_, _, err := newDispatcher(r).claimNew(t.Context(), wakeUp{}, false, scanner.Limit{})
+			if took := time.Since(began); took != want || err == nil || !strings.Contains(err.Error(), "--lease") {
+				t.Errorf("a lease of %s: %v after %s, want an error that names --lease after %s", lease, err, took, want)
+			}
+		})
+	}
+}
+
+func TestSlowFullScanFinishes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), slow: time.Minute}
+		stop := run(t, f)
+		time.Sleep(time.Hour)
+		stop()
+		if f.scanned == 0 {
+			t.Errorf("%d claims in an hour, and no full scan was finished", f.claims)
+		}
+	})
+}
+
+func TestNothingIsClaimedWhileTheBrokerIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: make(chan struct{}), pending: make([]event.Event, 5), verdict: event.Acked}
+		stop := run(t, f)
+		time.Sleep(time.Hour)
+		f.locked(func() {
+			if f.claims != 0 {
+				t.Errorf("%d claims", f.claims)
+			}
+		})
+		close(f.ready)
+		time.Sleep(10 * time.Millisecond)
+		if n := f.count(event.Published); n != 5 {
+			t.Errorf("%d PUBLISHED, want 5", n)
+		}
+		if _, unmarked := stop(); unmarked != 0 {
+			t.Errorf("%d unmarked", unmarked)
+		}
+	})
+}
+
+// If no confirms come, the relay stops claiming when the window is full. At the end it hands all events back within the grace.
+func TestStopWaitsForConfirmsAndThenHandsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), pending: make([]event.Event, 100), mute: true}
+		stop := run(t, f)
+		time.Sleep(time.Minute)
+		f.locked(func() {
+			if left := len(f.pending); left != 60 {
+				t.Errorf("%d left unclaimed, want 60: 40 may be in flight", left)
+			}
+		})
+		took, unmarked := stop()
+		if unmarked != 0 || took != 15*time.Second {
+			t.Errorf("ended with %d events unmarked after %s, want three quarters of the grace", unmarked, took)
+		}
+		if n := f.count(event.Pending); n != 40 {
+			t.Errorf("%d handed back, want 40", n)
+		}
+		for _, s := range f.marked {
+			if !s.IgnoreAttempt {
+				t.Error("an attempt was counted")
+			}
+		}
+	})
+}

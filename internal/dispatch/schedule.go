@@ -1,0 +1,148 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+const (
+	// busyRate is the number of events a second above which the relay polls all the time, instead of sleeping until writers notify it. With
+	// so many events, the notifications would slow the writers down.
+	busyRate = 1000
+	// quietRate is the rate below which a busy relay sleeps again. It is lower than busyRate, so that the relay does not switch back and
+	// forth.
+	quietRate = 500
+	// minRateInterval is the minimum time over which the number of events a second is measured.
+	minRateInterval = 50 * time.Millisecond
+	// pollInterval is the time from the start of one poll to the start of the next while the relay is busy. It is also the first and
+	// shortest wait of the back-off.
+	pollInterval = time.Millisecond
+	// minPollPause is the minimum time from the end of one poll to the start of the next while the relay is busy.
+	minPollPause = pollInterval / 4
+	// Transactions that began before the relay fell asleep may insert events without notifying it. While such a transaction is open, the relay
+	// waits at most maxWaitWithOpenTransaction between two polls.
+	maxWaitWithOpenTransaction = 500 * time.Millisecond
+	// While the listener is down, no notifications arrive, so the relay waits at most maxWaitWithoutListener between two polls, or the scan
+	// interval if that is shorter. The time between full scans does not change.
+	maxWaitWithoutListener = time.Second
+	// The time between two full scans is at least fullScanIntervalFactor times the duration of the first. So full scans take at most half a
+	// percent of the time. They become slow if a transaction is open for a long time, because then vacuum can't remove the index entries of
+	// published events.
+	fullScanIntervalFactor = 200
+	// maxFullScanInterval is the longest time between two full scans, however slow they are, unless the scan interval is longer.
+	maxFullScanInterval = 5 * time.Minute
+)
+
+// schedule decides how long the dispatcher waits between two polls. A busy relay polls every millisecond, and writers do not notify it. A
+// relay with few events sleeps until a writer notifies it or the scan interval is over. While writers may still insert events without a
+// notification, the relay polls with back-off instead. A full scan is a poll that searches from the lowest sequence number; other polls
+// continue where the last one ended.
+type schedule struct {
+	scanInterval time.Duration
+	listener     Listener
+	listenerDown bool // whether the connection that receives notifications is lost
+
+	polledAt     time.Time     // when the last poll started
+	nextFullScan time.Time     // when the next full scan is due
+	nextDue      time.Time     // when the next retry or scheduled event is due; zero if there is none
+	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
+
+	busy           bool      // whether the relay polls all the time, because there are many events
+	events         int       // number of events found since the rate was last measured
+	rateMeasuredAt time.Time // when the rate was last measured
+}
+
+// fullScanDue reports whether the next poll has to be a full scan.
+func (s *schedule) fullScanDue(now time.Time) bool { return !now.Before(s.nextFullScan) }
+
+// recordFullScan schedules the next full scan after one that has succeeded or failed.
+func (s *schedule) recordFullScan(startedAt time.Time, duration time.Duration) {
+	s.nextFullScan = startedAt.Add(max(s.scanInterval, min(fullScanIntervalFactor*duration, maxFullScanInterval)))
+}
+
+// hasDueEvents reports whether a retry or a scheduled event is due.
+func (s *schedule) hasDueEvents(now time.Time) bool {
+	return !s.nextDue.IsZero() && !now.Before(s.nextDue)
+}
+
+// recordPoll updates the schedule after a poll. claim and state are the results of this poll.
+func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state scanner.DatabaseState) {
+	s.polledAt = startedAt
+	s.nextDue = time.Time{}
+	if state.NextDue != nil {
+		s.nextDue = startedAt.Add(*state.NextDue)
+	}
+	s.events += len(claim.Events)
+	if len(claim.Events) > 0 {
+		s.resetBackoff() // more events may come soon, perhaps without a notification
+	}
+	elapsed := startedAt.Sub(s.rateMeasuredAt)
+	switch {
+	case leftBacklog(claim):
+		s.setBusy(true)
+	case elapsed < minRateInterval:
+		return
+	default:
+		rate := float64(s.events) / elapsed.Seconds()
+		s.setBusy(rate > busyRate || s.busy && rate > quietRate)
+	}
+	s.events, s.rateMeasuredAt = 0, startedAt
+}
+
+// setBusy sets whether the relay polls all the time. If not, it depends on notifications, so setBusy requests them from the writers.
+func (s *schedule) setBusy(busy bool) {
+	s.busy = busy
+	s.listener.RequestNotifications(!busy)
+}
+
+// nextWait returns how long to wait until the next poll. sleep reports whether the relay sleeps meanwhile, because writers notify it of
+// every new event. If they can't, for example because the listener is down, the longest wait of the back-off counts as sleep.
+func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.DatabaseState) (wait time.Duration, sleep bool) {
+	firstNotifyingXID, writersNotify := s.listener.WritersNotify()
+	switch {
+	case claim.More: // more events are waiting
+		return 0, false
+	case s.busy:
+		wait = max(pollInterval-now.Sub(s.polledAt), minPollPause)
+	case writersNotify && state.Xmin >= firstNotifyingXID: // all transactions that are open will notify the relay of their events
+		wait, sleep = s.scanInterval, true
+		s.resetBackoff()
+	case writersNotify:
+		wait = s.nextBackoff(min(s.scanInterval, maxWaitWithOpenTransaction))
+	default:
+		maxWait := s.scanInterval
+		if s.listenerDown {
+			maxWait = s.waitWithoutListener()
+		}
+		wait = s.nextBackoff(maxWait)
+		sleep = wait == maxWait
+	}
+	wait = min(wait, s.nextFullScan.Sub(now))
+	if !s.nextDue.IsZero() {
+		wait = min(wait, s.nextDue.Sub(now))
+	}
+	return max(wait, 0), sleep
+}
+
+// waitWithoutListener returns the longest wait between two polls while the listener is down.
+func (s *schedule) waitWithoutListener() time.Duration {
+	return min(s.scanInterval, maxWaitWithoutListener)
+}
+
+// setScanInterval changes the scan interval. If the new one is shorter, the next full scan comes earlier.
+func (s *schedule) setScanInterval(interval time.Duration, now time.Time) {
+	s.scanInterval = interval
+	if soon := now.Add(interval); soon.Before(s.nextFullScan) {
+		s.nextFullScan = soon
+	}
+	s.resetBackoff()
+}
+
+// nextBackoff returns the next wait of the back-off. It is twice as long as the last, but at least pollInterval and at most maxWait.
+func (s *schedule) nextBackoff(maxWait time.Duration) time.Duration {
+	s.backoff = min(max(2*s.backoff, pollInterval), maxWait)
+	return s.backoff
+}
+
+func (s *schedule) resetBackoff() { s.backoff = 0 }

@@ -1,0 +1,40 @@
+package dispatch
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestNoTakeoverRightAfterADatabaseOutage(t *testing.T) {
+	const lease = time.Minute
+	for _, c := range []struct {
+		away, since time.Duration // how long the database was away, and how long it has been back
+		allowed     bool
+	}{
+		{away: lease / 4, since: 0, allowed: true}, // the usual time between two answers
+		{away: lease / 2, since: 0, allowed: true}, // too short for a lease to end
+		{away: lease * 3 / 5, since: 0},            // another relay may have renewed its leases a quarter of the lease earlier
+		{away: lease, since: 0},
+		{away: lease, since: lease / 4},
+		{away: lease, since: lease / 2, allowed: true},
+		{away: 10 * lease, since: lease / 4},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := takeoverGuard{lease: lease}
+			if !g.isAllowed() {
+				t.Error("a relay that has just started may not take over events")
+			}
+			g.recordWrite()
+			time.Sleep(c.away)
+			if away := c.away > lease/2; g.isAllowed() == away {
+				t.Errorf("%+v: allowed %t before it is back", c, !away)
+			}
+			g.recordWrite()
+			time.Sleep(c.since)
+			if g.isAllowed() != c.allowed {
+				t.Errorf("%+v: allowed: %t", c, !c.allowed)
+			}
+		})
+	}
+}

@@ -1,0 +1,75 @@
+package dispatch
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+// lockedListener gets the lock as soon as the relay requests it, so that the relay sleeps. Tests send the notifications to the channel
+// rung.
+type lockedListener struct {
+	noListener
+	rung   chan struct{}
+	asleep atomic.Bool
+}
+
+func (d *lockedListener) Notified() <-chan struct{}        { return d.rung }
+func (d *lockedListener) RequestNotifications(asleep bool) { d.asleep.Store(asleep) }
+func (d *lockedListener) WritersNotify() (uint64, bool)    { return 0, d.asleep.Load() }
+func (d *lockedListener) RoundTrip() (time.Duration, bool) { return time.Millisecond, true }
+
+// A sleep ends with a notification or with a scan. Events that the scan finds are missed notifications, unless a notification comes soon
+// after.
+func TestHowASleepEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener := &lockedListener{rung: make(chan struct{}, 1)}
+		f := &fakes{ready: opened(), verdict: event.Acked}
+		metrics := NewMetrics(prometheus.NewRegistry())
+		r := New(Options{
+			ScanInterval: time.Minute, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
+			Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		}, f, f, f, listener)
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan int, 1)
+		go func() { ended <- r.Run(ctx) }()
+		insert := func(n int) {
+			time.Sleep(10 * time.Second) // the relay sleeps
+			f.locked(func() { f.pending = make([]event.Event, n) })
+		}
+		awaitPublished := func(n int) {
+			for f.count(event.Published) < n {
+				time.Sleep(100 * time.Millisecond)
+			}
+		}
+
+		insert(1)
+		listener.rung <- struct{}{}
+		synctest.Wait()
+		if n := f.count(event.Published); n != 1 || f.notifiedClaims != 1 {
+			t.Errorf("after a notification: %d PUBLISHED by %d quick claims, want 1 by 1", n, f.notifiedClaims)
+		}
+		insert(3) // without a notification
+		awaitPublished(4)
+		time.Sleep(2 * notificationGrace)
+		insert(5)
+		awaitPublished(9)
+		listener.rung <- struct{}{} // the notification comes after the scan
+		time.Sleep(2 * notificationGrace)
+		if missed := value(t, metrics.MissedNotifications); missed != 3 {
+			t.Errorf("%v missed notifications, want 3", missed)
+		}
+		if found := r.Report().FoundByReason; found["notify"].Events != 1 || found["scan"].Events != 8 {
+			t.Errorf("%+v; want 1 by notify, 8 by scan", found)
+		}
+		cancel()
+		<-ended
+	})
+}

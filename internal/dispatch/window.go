@@ -1,0 +1,151 @@
+package dispatch
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+// batch contains events that were claimed together, while they are in flight: from the claim until their outcomes are written to the table.
+type batch struct {
+	claim          scanner.Claim
+	reason         Reason          // why the relay polled the table when it claimed the events
+	outcomes       []event.Outcome // in the order of the events; nil until all are known
+	sentAt         time.Time       // when the relay began to send the events
+	confirmedAt    time.Time       // when the last outcome arrived
+	leaseRenewedAt time.Time       // when the lease was last renewed, or when it began
+}
+
+// window limits the number of events in flight, and the size of their payloads and headers. Any goroutine may call its methods.
+type window struct {
+	maxEvents int   // maximum number of events in flight
+	maxBytes  int64 // maximum size of their payloads and headers; a single event may be larger
+
+	mu      sync.Mutex
+	events  int                 // number of events in flight
+	bytes   int64               // size of their payloads and headers
+	batches map[*batch]struct{} // the batches in flight
+	removed chan struct{}       // receives a value after a batch was removed
+}
+
+func newWindow(maxEvents int, maxBytes int64) *window {
+	return &window{maxEvents: maxEvents, maxBytes: maxBytes, batches: map[*batch]struct{}{}, removed: make(chan struct{}, 1)}
+}
+
+// awaitRoom waits until there is room for another event in flight, and returns the limit for the next claim, which is at most batchSize
+// events. It returns false if ctx is done.
+func (w *window) awaitRoom(ctx context.Context, batchSize int) (scanner.Limit, bool) {
+	var limit scanner.Limit
+	ok := w.await(ctx, func() bool {
+		limit = scanner.Limit{Events: min(batchSize, w.maxEvents-w.events), Bytes: w.maxBytes - w.bytes}
+		return limit.Events > 0 && limit.Bytes > 0
+	})
+	return limit, ok
+}
+
+// isFull reports whether the limit is reached, so that events have to be marked before others can be claimed.
+func (w *window) isFull() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.events >= w.maxEvents || w.bytes >= w.maxBytes
+}
+
+// awaitEmpty waits until no event is in flight. It returns false after timeout, or if ctx is done.
+func (w *window) awaitEmpty(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return w.await(ctx, func() bool { return w.events == 0 })
+}
+
+// await waits until condition returns true, and returns false if ctx is done. Only one goroutine may wait at a time.
+func (w *window) await(ctx context.Context, condition func() bool) bool {
+	for ctx.Err() == nil {
+		w.mu.Lock()
+		ok := condition()
+		w.mu.Unlock()
+		if ok {
+			return true
+		}
+		select {
+		case <-w.removed:
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+// add adds a batch whose events were just claimed.
+func (w *window) add(b *batch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.batches[b] = struct{}{}
+	w.events += len(b.claim.Events)
+	w.bytes += b.size()
+}
+
+// remove removes a batch whose events are no longer in flight.
+func (w *window) remove(b *batch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.batches, b)
+	w.events -= len(b.claim.Events)
+	w.bytes -= b.size()
+	select {
+	case w.removed <- struct{}{}:
+	default:
+	}
+}
+
+// updateGauge sets gauge to the number of events in flight. It does so under the lock, because a concurrent call could otherwise replace the
+// number with an older one.
+func (w *window) updateGauge(gauge prometheus.Gauge) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	gauge.Set(float64(w.events))
+}
+
+// batchesWithLeaseOlderThan returns the batches whose lease was last renewed at least age ago.
+func (w *window) batchesWithLeaseOlderThan(age time.Duration) []*batch {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var old []*batch
+	for b := range w.batches {
+		if time.Since(b.leaseRenewedAt) >= age {
+			old = append(old, b)
+		}
+	}
+	return old
+}
+
+// recordRenewal records that the leases of batches were renewed at the given time. It skips leases that had expired before, because another
+// relay may have taken over their events.
+func (w *window) recordRenewal(batches []*batch, at time.Time, lease time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, b := range batches {
+		if time.Since(b.leaseRenewedAt) < lease {
+			b.leaseRenewedAt = at
+		}
+	}
+}
+
+// allLeasesHeld reports whether no lease of batches has expired, so that no other relay can have taken over their events.
+func (w *window) allLeasesHeld(batches []*batch, lease time.Duration) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !slices.ContainsFunc(batches, func(b *batch) bool { return time.Since(b.leaseRenewedAt) >= lease })
+}
+
+// size returns the size of all payloads and headers in the batch, in bytes.
+func (b *batch) size() (bytes int64) {
+	for i := range b.claim.Events {
+		bytes += int64(len(b.claim.Events[i].Payload) + len(b.claim.Events[i].Headers))
+	}
+	return bytes
+}
