@@ -58,9 +58,8 @@ func (c *consumer) checkOrder(ctx context.Context, tx pgx.Tx, m *inbox.Message) 
 	}
 	if event.Position != applied+1 {
 		var rows string // the events between the two, as the relays have left them
-		if err := tx.QueryRow(ctx, `select coalesce(string_agg(format('%s %s, claimed %s, published %s, attempts %s, %s', payload->>'position', status,
-				claimed_at, published_at, attempts, timeline), '; ' order by sequence), '')
-			from outbox.events where ordering_key = $1 and (payload->>'position')::int between $2 and $3`,
+		if err := tx.QueryRow(ctx, `select coalesce(string_agg(format('%s %s', payload->>'position', to_jsonb(e) - 'payload'), '; ' order by sequence), '')
+			from outbox.events e where ordering_key = $1 and (payload->>'position')::int between $2 and $3`,
 			m.OrderingKey, min(applied, event.Position), max(applied, event.Position)).Scan(&rows); err != nil {
 			return err
 		}

@@ -193,9 +193,8 @@ func (w *harness) isExplained(e *entry) bool {
 
 // checkTable checks that every event is PUBLISHED.
 func (w *harness) checkTable(ctx context.Context, conn *pgx.Conn) error {
-	rows, err := conn.Query(ctx, "select row_to_json(e)::text from (select id, sequence, aggregate_id as number, status, attempts, "+
-		"lease_expiries, created_at, available_at, claim_id, claim_expires_at, last_error, now() from outbox.events "+
-		"where status <> 'PUBLISHED' order by sequence limit 20) e")
+	rows, err := conn.Query(ctx, `select (to_jsonb(e) - 'payload' || jsonb_build_object('now', now()))::text from outbox.events e
+		where status <> 'PUBLISHED' order by sequence limit 20`)
 	if err != nil {
 		return fmt.Errorf("reading the outbox: %w", err)
 	}
