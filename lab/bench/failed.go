@@ -58,20 +58,22 @@ func (b *bench) measureBeside(
 	return lags, d, err
 }
 
-// fillFailed inserts n FAILED events whose retry is due tomorrow.
+// fillFailed creates n FAILED events whose retry is due tomorrow. A relay would retry them much sooner, so they are scheduled events whose
+// status is changed by hand.
 func (sb *sandbox) fillFailed(ctx context.Context, n int) error {
 	if n == 0 {
 		return nil
 	}
-	if err := insertInChunks(0, n, func(from, to int) error {
-		_, err := sb.db.Exec(ctx, `insert into outbox.events
-			(aggregate_type, aggregate_id, event_type, payload, status, attempts, last_error, available_at)
-			select 'order', 'order-' || i % 1000, 'order.created', `+payloadSQL+`::json, 'FAILED', 1, 'RabbitMQ did not take it',
-			now() + interval '1 day' + i * interval '1 ms'
-			from generate_series($1::int, $2::int) i`, from, to, payloadSize)
-		return err
-	}); err != nil {
+	if err := sb.fillWith(ctx, n, "available_at", "now() + interval '1 day' + i * interval '1 ms'"); err != nil {
 		return err
 	}
-	return sb.checkpoint(ctx)
+	if err := sb.processEvents(ctx); err != nil {
+		return err
+	}
+	_, err := sb.db.Exec(ctx, `update outbox.events set status = 'FAILED', attempts = 1, last_error = 'RabbitMQ did not take it'
+		where status = 'PENDING'`)
+	if err != nil {
+		return fmt.Errorf("making events FAILED: %w", err)
+	}
+	return sb.vacuum(ctx)
 }

@@ -79,7 +79,7 @@ func runOperator(ctx context.Context, sb *sandbox, metrics string) error {
 		for _, command := range [][]string{
 			{"status"},
 			{"list"},
-			{"list", "--status=DEAD", "--error=queue"},
+			{"list", "--status=DEAD", "--error=255"},
 			{"redeliver", "--status=DEAD", "--dry-run"},
 		} {
 			cmd := exec.CommandContext(ctx, sb.bench.relay, append(command, "--database-url="+sb.databaseURL)...)
@@ -112,18 +112,13 @@ func scrape(ctx context.Context, url string) error {
 	return err
 }
 
-// fillPublished inserts n events, of which one in a thousand is DEAD, and the others are PUBLISHED.
+// fillPublished creates n events, of which one in a thousand is DEAD, and the others are PUBLISHED.
 func (sb *sandbox) fillPublished(ctx context.Context, n int) error {
-	if err := insertInChunks(0, n, func(from, to int) error {
-		_, err := sb.db.Exec(ctx, `insert into outbox.events
-			(aggregate_type, aggregate_id, event_type, payload, attempts, status, published_at, available_at, last_error)
-			select 'order', 'order-' || i % 1000, 'order.created', `+payloadSQL+`::json, 1,
-				case when dead then 'DEAD' else 'PUBLISHED' end, case when not dead then now() end,
-				case when dead then 'infinity' else now() end, case when dead then 'no queue is bound' end
-			from (select i, i % 1000 = 0 as dead from generate_series($1::int, $2::int) i) numbered`, from, to, payloadSize)
-		return err
-	}); err != nil {
+	if err := sb.fillWith(ctx, n, "routing_key", "case when i % 1000 = 0 then "+tooLongSQL+" end"); err != nil {
 		return err
 	}
-	return sb.checkpoint(ctx)
+	if err := sb.processEvents(ctx); err != nil {
+		return err
+	}
+	return sb.vacuum(ctx)
 }

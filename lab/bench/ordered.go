@@ -124,8 +124,7 @@ func held(ctx context.Context, b *bench) error {
 	})
 }
 
-// prepareHeld is like fillHeld, but a relay also finds that the events have to wait. This changes each of them once, so prepareHeld then
-// vacuums the table. Otherwise autovacuum would do so during the measurement.
+// prepareHeld is like fillHeld, but also vacuums the table, because the relay has changed each event once.
 func (sb *sandbox) prepareHeld(ctx context.Context, n int) error {
 	if n == 0 {
 		return nil
@@ -133,47 +132,21 @@ func (sb *sandbox) prepareHeld(ctx context.Context, n int) error {
 	if err := sb.fillHeld(ctx, n); err != nil {
 		return err
 	}
-	relay, err := (outbox{}).start(ctx, sb)
-	if err != nil {
-		return err
-	}
-	if err = errors.Join(sb.awaitHeld(ctx, n), relay.stop()); err != nil {
-		return err
-	}
-	if _, err := sb.db.Exec(ctx, "vacuum analyze outbox.events"); err != nil {
-		return err
-	}
-	return sb.checkpoint(ctx)
+	return sb.vacuum(ctx)
 }
 
-// awaitHeld waits until a relay has found that n events have to wait.
-func (sb *sandbox) awaitHeld(ctx context.Context, n int) error {
-	for waiting := 0; waiting < n; {
-		if err := sleep(ctx, 500*time.Millisecond); err != nil {
-			return err
-		}
-		if err := sb.db.QueryRow(ctx, "select count(*) from outbox.events where held_at is not null").Scan(&waiting); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// fillHeld inserts a DEAD event and n later ones with the same ordering key. The relay finds that they have to wait before it sends any event
-// that is inserted later.
+// fillHeld creates a DEAD event and n later ones with the same ordering key, and lets a relay find that they have to wait.
 func (sb *sandbox) fillHeld(ctx context.Context, n int) error {
-	if n == 0 {
-		return nil
-	}
-	_, err := sb.db.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, status, available_at)
-		values ('order', '1', 'order.created', '{}', 'key 0', 'DEAD', 'infinity')`)
-	if err != nil {
+	if err := sb.fillDead(ctx, 1); err != nil {
 		return err
 	}
 	if err := (withKeys{keys: 1}).fill(ctx, sb, 0, n); err != nil {
 		return err
 	}
-	return sb.checkpoint(ctx)
+	if err := sb.checkpoint(ctx); err != nil {
+		return err
+	}
+	return sb.processEvents(ctx)
 }
 
 // freed discards a DEAD event for which many others wait, and measures how fast these are delivered. It returns an error if they arrive in the
@@ -191,21 +164,15 @@ func freed(ctx context.Context, b *bench) error {
 			if err := sb.fillHeld(ctx, n); err != nil {
 				return err
 			}
-			consumer, err := sb.consume(n)
+			f, err := sb.begin(ctx, outbox{}, n)
 			if err != nil {
 				return err
 			}
-			defer consumer.stop()
-			relay, err := (outbox{}).start(ctx, sb)
-			if err != nil {
+			took, err := f.discardAndAwait(ctx, n)
+			if err = errors.Join(err, f.end()); err != nil {
 				return err
 			}
-			took, err := sb.discardAndAwait(ctx, consumer, n)
-			if err = errors.Join(err, relay.stop()); err != nil {
-				return err
-			}
-			consumer.stop()
-			if !slices.IsSorted(consumer.at) {
+			if !slices.IsSorted(f.consumer.at[:n]) {
 				return errors.New("the events arrived in the wrong order")
 			}
 			b.report.add(fmt.Sprintf("%d events that waited for a DEAD one, after it was discarded", n), "/s", float64(n)/took.Seconds(), 0, noGoal)
@@ -214,16 +181,12 @@ func freed(ctx context.Context, b *bench) error {
 	})
 }
 
-// discardAndAwait waits until the relay has found that n events have to wait for the DEAD one. Then it discards this one, and returns the time
-// until the others have arrived.
-func (sb *sandbox) discardAndAwait(ctx context.Context, consumer *consumer, n int) (time.Duration, error) {
-	if err := sb.awaitHeld(ctx, n); err != nil {
-		return 0, err
-	}
+// discardAndAwait discards the DEAD event, and returns the time until the n events that waited for it have arrived.
+func (f *flow) discardAndAwait(ctx context.Context, n int) (time.Duration, error) {
 	began := now()
-	if _, err := sb.db.Exec(ctx, "select outbox.discard(array_agg(id), 'benchmark') from outbox.events where status = 'DEAD'"); err != nil {
+	if _, err := f.sandbox.db.Exec(ctx, "select outbox.discard(array_agg(id), 'benchmark') from outbox.events where status = 'DEAD'"); err != nil {
 		return 0, err
 	}
-	err := consumer.await(ctx, n)
+	err := f.await(ctx, n)
 	return now() - began, err
 }
