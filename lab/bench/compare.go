@@ -6,63 +6,92 @@ import (
 	"time"
 )
 
-// compare compares two builds of outbox-relay, -relay and -against: latency, drain, and the rate of commits of writers. Each round measures
-// both builds. The order changes with each round, so that neither has an advantage.
-func compare(ctx context.Context, b *bench) error {
-	this, other := outbox{}, outbox{program: b.against}
-	turn := 0
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		turn++
-		both := []outbox{this, other}
-		if turn%2 == 0 {
-			both = []outbox{other, this}
-		}
-		seen := map[string]figures{}
-		for _, c := range both {
-			f, err := b.measureBuild(ctx, c)
-			if err != nil {
-				return err
-			}
-			seen[c.program] = f
-		}
-		for i, f := range seen[this.program] {
-			b.report.add(f.name, f.unit, f.value, seen[other.program][i].value, noGoal)
-		}
-		return nil
-	})
-}
-
 // figure is a measured value.
 type figure struct {
 	name, unit string
 	value      float64
 }
 
-type figures []figure
+// measureBuild measures one build in a new database, which this build migrates. The order of the figures is the same for each build.
+type measureBuild func(ctx context.Context, b *bench, build outbox) ([]figure, error)
 
-// measureBuild measures one build. The order of the figures is the same for each build.
-func (b *bench) measureBuild(ctx context.Context, c outbox) (all figures, err error) {
-	for _, rate := range []int{200, 2000} {
-		lags, err := b.measureLatency(ctx, c, workload{writers: 4, rate: rate, length: b.scaledDuration(15 * time.Second)})
-		if err != nil {
-			return nil, err
-		}
-		name := fmt.Sprintf("latency at %d/s, ", rate)
-		all = append(all, figure{name + "p50", "ms", percentile(lags, 50)}, figure{name + "p99", "ms", percentile(lags, 99)})
+// comparisons are the parts of the scenario compare.
+var comparisons = []struct {
+	name    string
+	measure measureBuild
+}{
+	{"latency-low", compareLatency("latency at 200/s", 200, 0)},
+	{"latency-high", compareLatency("latency at 2000/s", 2000, 0)},
+	{"latency-keys", compareLatency("latency at 200/s with 1,000 ordering keys", 200, 1000)},
+	{"drain-classic", compareDrain("drain, classic queue", classic, 50_000, 0)},
+	{"drain-quorum", compareDrain("drain, quorum queue", quorum, 50_000, 0)},
+	{"drain-keys", compareDrain("drain with 10,000 ordering keys", classic, 50_000, 10_000)},
+	{"drain-one-key", compareDrain("drain of a single ordering key", classic, 10_000, 1)},
+	{"writers", compareWriters},
+}
+
+func compareParts() (names []string) {
+	for _, c := range comparisons {
+		names = append(names, c.name)
 	}
-	n := b.scaled(50_000)
-	for _, queue := range []string{classic, quorum} {
-		d, err := b.measureDrain(ctx, c, queue, n)
-		if err != nil {
-			return nil, err
+	return names
+}
+
+// compare compares two builds of outbox-relay, -relay and -against. Each part measures one build right after the other. Their order changes
+// with each round, so that neither has an advantage.
+func compare(ctx context.Context, b *bench) error {
+	builds, first := [2]outbox{{}, {program: b.against}}, 0
+	return b.eachRound(ctx, func(ctx context.Context) (err error) {
+		for _, c := range comparisons {
+			if !b.parts.MatchString(c.name) {
+				continue
+			}
+			var figures [2][]figure
+			for _, i := range []int{first, 1 - first} {
+				if figures[i], err = c.measure(ctx, b, builds[i]); err != nil {
+					return fmt.Errorf("%s, %s: %w", c.name, builds[i].name(), err)
+				}
+			}
+			for i, f := range figures[0] {
+				b.report.add(f.name, f.unit, f.value, figures[1][i].value, noGoal)
+			}
 		}
-		name := "drain, " + queue + " queue"
-		all = append(all, figure{name, "/s", d.rate}, figure{name + ", CPU of the relay", "µs an event", perEvent(d.cpu, n)},
-			figure{name + ", CPU of PostgreSQL", "µs an event", perEvent(d.servers.postgres, n)})
+		first = 1 - first
+		return nil
+	})
+}
+
+// keyed returns the build as a system whose events have the given number of ordering keys, which may be 0.
+func (o outbox) keyed(keys int) system {
+	if keys == 0 {
+		return o
 	}
-	measureCommits, err := b.measureCommits(ctx, 16, c, plainTable, insertPlain, insertEvent)
+	return withKeys{outbox: o, keys: keys}
+}
+
+func compareLatency(name string, rate, keys int) measureBuild {
+	return func(ctx context.Context, b *bench, build outbox) ([]figure, error) {
+		lags, err := b.measureLatency(ctx, build.keyed(keys), workload{writers: 4, rate: rate, length: b.scaledDuration(15 * time.Second)})
+		return []figure{{name + ", p50", "ms", percentile(lags, 50)}, {name + ", p99", "ms", percentile(lags, 99)}}, err
+	}
+}
+
+func compareDrain(name, queue string, events, keys int) measureBuild {
+	return func(ctx context.Context, b *bench, build outbox) ([]figure, error) {
+		n := b.scaled(events)
+		d, err := b.measureDrain(ctx, build.keyed(keys), queue, n)
+		return []figure{
+			{name, "/s", d.rate},
+			{name + ", CPU of the relay", "µs an event", perEvent(d.cpu, n)},
+			{name + ", CPU of PostgreSQL", "µs an event", perEvent(d.servers.postgres, n)},
+		}, err
+	}
+}
+
+func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, error) {
+	rates, err := b.measureCommits(ctx, 16, build, plainTable, insertPlain, insertEvent)
 	if err != nil {
 		return nil, err
 	}
-	return append(all, figure{"16 writers, no relay running", "of a plain table's commits", measureCommits[1] / measureCommits[0]}), nil
+	return []figure{{"16 writers, no relay running", "of a plain table's commits", rates[1] / rates[0]}}, nil
 }

@@ -31,6 +31,11 @@ type consumer struct {
 
 // consume starts a consumer for events with numbers below capacity.
 func (sb *sandbox) consume(capacity int) (*consumer, error) {
+	return sb.consumeQueue(sb.name, capacity)
+}
+
+// consumeQueue is like consume, but for any queue.
+func (sb *sandbox) consumeQueue(queue string, capacity int) (*consumer, error) {
 	c := &consumer{at: make([]time.Duration, capacity)}
 	var err error
 	if c.broker, err = amqp.Dial(sb.amqpURL); err != nil {
@@ -40,7 +45,7 @@ func (sb *sandbox) consume(capacity int) (*consumer, error) {
 	if err != nil {
 		return nil, errors.Join(err, c.broker.Close())
 	}
-	deliveries, err := ch.Consume(sb.name, "", true, false, false, false, nil)
+	deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("consuming: %w", err), c.broker.Close())
 	}
@@ -97,9 +102,12 @@ func (c *consumer) stop() {
 const payloadSize = 512 // bytes
 
 // payload returns a JSON object of payloadSize bytes that contains the event number n.
-func payload(n int) []byte {
-	b := fmt.Appendf(make([]byte, 0, payloadSize), `{"n":%d,"pad":"`, n)
-	for len(b) < payloadSize-2 {
+func payload(n int) []byte { return sizedPayload(n, payloadSize) }
+
+// sizedPayload is like payload, but returns size bytes.
+func sizedPayload(n, size int) []byte {
+	b := fmt.Appendf(make([]byte, 0, size), `{"n":%d,"pad":"`, n)
+	for len(b) < size-2 {
 		b = append(b, 'x')
 	}
 	return append(b, '"', '}')

@@ -1,7 +1,7 @@
 // Command bench measures the performance of outbox-relay, and compares it with floors. A floor is the result of a client that does only one
 // step of the relay's work, measured in the same run. The program starts a temporary PostgreSQL and RabbitMQ with the durability settings
 // of production, runs the relay as a process, and prints a Markdown table with medians and ratios. Every event has a number, and the
-// program ends with an error if one is lost.
+// program ends with an error if one is lost. Only the scenario day does not wait for all events, and reports how many are missing.
 //
 // Servers, relay, writers and consumer share one machine. Therefore compare only ratios, not figures of different machines or runs. The
 // program reads /proc, so it runs only on Linux.
@@ -48,19 +48,25 @@ var scenarios = []scenario{
 	{"several", several},
 	{"memory", memory},
 	{"churn", churn},
+	{"disk", disk},
+	{"day", day},
 	{"peers", peers},
 	{"compare", compare},
 }
+
+// scenarioParts has the names of the parts that -run can select, by scenario.
+var scenarioParts = map[string][]string{"day": dayParts(), "compare": compareParts()}
 
 func main() { os.Exit(run()) }
 
 func run() int {
 	var b bench
-	selected := flag.String("run", "", "run only scenarios whose name matches this regular expression")
+	selected := flag.String("run", "", "run only scenarios whose name matches this regular expression; a second one after a slash selects parts: day/snapshot")
 	flag.IntVar(&b.rounds, "rounds", 3, "rounds, of which the medians are printed")
 	flag.BoolVar(&b.quick, "quick", false, "a tenth of the size: to see that it works, not for figures")
 	flag.BoolVar(&b.large, "large", false, "the largest sizes, too: some minutes and some gigabytes more")
 	flag.DurationVar(&b.hold, "hold", time.Minute, "how long the transaction of the scenario writing stays open")
+	flag.DurationVar(&b.duration, "duration", 30*time.Second, "how long each disturbance of the scenario day lasts")
 	flag.StringVar(&b.relay, "relay", "", "outbox-relay program to measure; default: built from the module beside this one")
 	flag.StringVar(&b.against, "against", "", "another outbox-relay program: only scenario compare, which sets the two side by side")
 	flag.Usage = func() {
@@ -69,7 +75,15 @@ func run() int {
 	}
 	flag.Parse()
 	b.relayFlags = flag.Args()
-	pattern, err := regexp.Compile(*selected)
+	if b.duration < time.Second {
+		fmt.Fprintln(os.Stderr, "bench: -duration must be at least 1s")
+		return 2
+	}
+	scenarioPattern, partPattern, _ := strings.Cut(*selected, "/")
+	pattern, err := regexp.Compile(scenarioPattern)
+	if err == nil {
+		b.parts, err = regexp.Compile(partPattern)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench: -run:", err)
 		return 2
@@ -86,7 +100,11 @@ func run() int {
 func names() string {
 	var all []string
 	for _, s := range scenarios {
-		all = append(all, s.name)
+		name := s.name
+		if parts := scenarioParts[name]; parts != nil {
+			name += "/(" + strings.Join(parts, "|") + ")"
+		}
+		all = append(all, name)
 	}
 	return strings.Join(all, ", ")
 }
@@ -97,6 +115,8 @@ type bench struct {
 	quick      bool
 	large      bool
 	hold       time.Duration
+	duration   time.Duration
+	parts      *regexp.Regexp // selects the parts of scenarios that have any
 	relay      string
 	against    string
 	relayFlags []string
@@ -109,10 +129,13 @@ type bench struct {
 
 func (b *bench) run(ctx context.Context, pattern *regexp.Regexp) (err error) {
 	selected := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool {
+		if parts := scenarioParts[s.name]; parts != nil && !slices.ContainsFunc(parts, b.parts.MatchString) {
+			return true
+		}
 		return !pattern.MatchString(s.name) || (s.name == "compare") != (b.against != "")
 	})
 	if len(selected) == 0 {
-		return fmt.Errorf("-run %q matches no scenario that can run; there are: %s (compare needs -against, the others must not have it)", pattern, names())
+		return fmt.Errorf("-run matches no scenario that can run; there are: %s (compare needs -against, the others must not have it)", names())
 	}
 	if b.stack, err = stack.Start(ctx, stack.Options{Log: os.Stderr}); err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 type outbox struct {
 	program string   // if empty, the program of -relay
 	flags   []string // additional flags of `outbox-relay run`
+	kill    bool     // whether stop kills the relay, because a relay that is far behind may not end cleanly in time
 }
 
 func (o outbox) name() string {
@@ -78,6 +79,7 @@ type relayProcess struct {
 	done chan struct{} // closed when the process has ended
 	err  error         // result of the process, valid after done is closed
 	log  string        // path of its log
+	kill bool          // whether stop uses SIGKILL
 }
 
 // run starts the relay. The kernel kills the relay when this program ends, even if it is killed itself (PR_SET_PDEATHSIG, see prctl(2)).
@@ -97,7 +99,7 @@ func (o outbox) run(ctx context.Context, sb *sandbox) (*relayProcess, error) {
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 
-	r := &relayProcess{done: make(chan struct{}), log: log.Name()}
+	r := &relayProcess{done: make(chan struct{}), log: log.Name(), kill: o.kill}
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -115,13 +117,18 @@ func (o outbox) run(ctx context.Context, sb *sandbox) (*relayProcess, error) {
 	return r, <-started
 }
 
-// stop ends the relay with SIGTERM, and waits for it. It returns an error if the relay had already ended, or if its exit code is not 0.
+// stop ends the relay, and waits for it. It returns an error if the relay had already ended, or if its exit code after SIGTERM is not 0.
 func (r *relayProcess) stop() error {
 	const grace = 30 * time.Second
 	select {
 	case <-r.done:
 		return fmt.Errorf("outbox-relay run ended by itself: %w\n%s", r.err, r.tail())
 	default:
+	}
+	if r.kill {
+		_ = syscall.Kill(r.pid, syscall.SIGKILL)
+		<-r.done
+		return os.Remove(r.log)
 	}
 	_ = syscall.Kill(r.pid, syscall.SIGTERM)
 	select {
