@@ -17,7 +17,7 @@ import (
 type line struct{ level, keys string }
 
 // messageArgument contains the functions that log, and which of their arguments is the message.
-var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "countEvents": 1}
+var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "CountEvents": 1}
 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
@@ -90,7 +90,7 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 			return true
 		}
 		at, ok := messageArgument[method.Sel.Name]
-		if !ok || len(call.Args) <= at || slices.Contains([]string{"logFailure", "countEvents", "flush"}, within) {
+		if !ok || len(call.Args) <= at || slices.Contains([]string{"logFailure", "CountEvents", "flush"}, within) {
 			return true
 		}
 		message := literal(call.Args[at])
@@ -103,7 +103,7 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 		switch method.Sel.Name {
 		case "logFailure": // its arguments before the keys are the event, its batch and its outcome
 			first, keys = at+4, ofEvent
-		case "countEvents": // its arguments before the keys are the cause and the number of events
+		case "CountEvents": // its arguments before the keys are the cause and the number of events
 			first, keys = at+3, []string{"events"}
 		}
 		for i := first; i < len(call.Args); i += 2 {

@@ -7,9 +7,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // Consumer receives events from a RabbitMQ queue, and handles each event once. It acknowledges a message after the commit of the
@@ -27,9 +30,13 @@ import (
 // single active consumer (see Options.Queue). While an event is retried, later events with its key wait, and the other workers handle
 // events with other keys. If the event is given up, the consumer handles the next event with its key.
 type Consumer struct {
-	opts              Options
-	connectionOutages outageLog // decides when to log that RabbitMQ can't be reached
-	handlingOutages   outageLog // decides when to log that no events can be handled, because the database or another service is down
+	opts Options
+	// The throttles are never reset, so that many short outages cause only one line a minute. The end of an outage is logged only if the
+	// outage was.
+	connectionOutage     throttle.Throttle // RabbitMQ can't be reached
+	handlingOutage       throttle.Throttle // no events can be handled, because the database or another service is down
+	loggedConnected      atomic.Bool       // whether the last line about RabbitMQ says that there is a connection
+	loggedHandlingOutage atomic.Bool       // whether the last line about handling says that there is an outage
 }
 
 // New returns a consumer with the given options. The consumer connects when Run is called. The error names all fields with a wrong value.
@@ -38,7 +45,7 @@ func New(o Options) (*Consumer, error) {
 		return nil, fmt.Errorf("inbox.Options: %w", err)
 	}
 	o.Logger = o.Logger.With("consumer", o.Name, "queue", o.Queue)
-	return &Consumer{opts: o, connectionOutages: outageLog{mustLogRecovery: true}}, nil // true, so that the first connection is logged
+	return &Consumer{opts: o}, nil
 }
 
 const (
@@ -73,7 +80,8 @@ func (c *Consumer) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		if c.connectionOutages.recordOutage() {
+		if c.connectionOutage.Allow() {
+			c.loggedConnected.Store(false)
 			c.opts.Logger.Warn("no connection to RabbitMQ, will retry", "error", err)
 		}
 		sleep(ctx, backoffDelay(minRetryDelay, maxRetryDelay, try))
@@ -107,7 +115,7 @@ func (c *Consumer) runSession(ctx context.Context, url string) error {
 	if err != nil {
 		return fmt.Errorf("consuming from queue %q: %w", c.opts.Queue, err)
 	}
-	if c.connectionOutages.recordRecovery() {
+	if !c.loggedConnected.Swap(true) {
 		c.opts.Logger.Info("consuming")
 	}
 

@@ -68,7 +68,7 @@ func (c *Consumer) publishDeadLetter(sessionCtx context.Context, url string, m *
 		case cause := <-closed: // for example because the exchange does not exist
 			return closeError(cause)
 		case <-time.After(closeTimeout):
-			return errors.New("RabbitMQ refused the message (basic.nack)")
+			return errors.New("RabbitMQ rejected the message (basic.nack)")
 		}
 	}
 	select {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -51,35 +49,4 @@ func classifyError(tx pgx.Tx, err error) error {
 func hasSQLState(err error, prefixes ...string) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(pg.Code, prefix) })
-}
-
-// outageLogInterval is the minimum time between two log lines that report an outage.
-const outageLogInterval = time.Minute
-
-// outageLog decides when to log the outage of a server: when the outage begins, then once a minute, and when it is over. If there are many
-// short outages, only one is logged in each minute. Any goroutine may call the methods.
-type outageLog struct {
-	mu              sync.Mutex
-	loggedAt        time.Time // when the last line about an outage was logged
-	mustLogRecovery bool      // whether to log the next recovery, because an outage was logged before
-}
-
-// recordOutage records that the server is down, and reports whether to log this now.
-func (o *outageLog) recordOutage() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if time.Since(o.loggedAt) < outageLogInterval {
-		return false
-	}
-	o.loggedAt, o.mustLogRecovery = time.Now(), true
-	return true
-}
-
-// recordRecovery records that the server works, and reports whether to log that the outage is over.
-func (o *outageLog) recordRecovery() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	mustLog := o.mustLogRecovery
-	o.mustLogRecovery = false
-	return mustLog
 }

@@ -34,7 +34,7 @@ func (c *Consumer) process(sessionCtx context.Context, url string, d *amqp.Deliv
 	for mayHaveFailed := m.Redelivered; sessionCtx.Err() == nil; mayHaveFailed = true {
 		outcome, failure := c.attempt(sessionCtx, m, mayHaveFailed)
 		if failure == nil {
-			if c.handlingOutages.recordRecovery() {
+			if c.loggedHandlingOutage.Swap(false) {
 				c.opts.Logger.Info("events are handled again")
 			}
 			c.acknowledge(m, outcome)
@@ -65,7 +65,8 @@ func (c *Consumer) process(sessionCtx context.Context, url string, d *amqp.Deliv
 // waitForRecovery waits before the next attempt to handle m while the database or another service is down. err is the error of the last
 // attempt. earlierWaits is the number of waits since the outage began. The more there were, the longer is the next wait.
 func (c *Consumer) waitForRecovery(sessionCtx context.Context, m *Message, err error, earlierWaits int) {
-	if c.handlingOutages.recordOutage() {
+	if c.handlingOutage.Allow() {
+		c.loggedHandlingOutage.Store(true)
 		c.opts.Logger.Warn("events wait for the end of an outage; no failed attempt is counted", "event_id", m.EventID, "error", err)
 	}
 	sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, earlierWaits))

@@ -207,10 +207,10 @@ func TestPermissionTakenAwayWhileRunning(t *testing.T) {
 	o.insert(l, "before", 10)
 	o.reconcile(l, c)
 	mayWrite("^nothing$")
-	o.eventually("RabbitMQ refuses", func() bool {
+	o.eventually("RabbitMQ denies", func() bool {
 		o.insert(l, "refused", 10)
 		time.Sleep(3 * time.Second) // a channel of RabbitMQ remembers permissions until it is idle for a second or more
-		return strings.Contains(relay.log.String(), "RabbitMQ refuses the configured exchange")
+		return strings.Contains(relay.log.String(), "RabbitMQ denies the configured exchange")
 	})
 	relay.notReady("broker")
 	mayWrite(".*")
@@ -218,7 +218,7 @@ func TestPermissionTakenAwayWhileRunning(t *testing.T) {
 	if n := o.count("select max(attempts) from " + o.events); n != 1 {
 		t.Errorf("an event has paid %d attempts", n)
 	}
-	if line := relay.logged("RabbitMQ refuses the configured exchange"); !strings.Contains(line, "permissions; grant them") {
+	if line := relay.logged("RabbitMQ denies the configured exchange"); !strings.Contains(line, "permissions; grant them") {
 		t.Errorf("logged %s", line)
 	}
 	relay.logged("RabbitMQ accepts messages for the configured exchange again")

@@ -29,6 +29,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgxlisten"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // Options configure a Listener. All fields are required.
@@ -63,7 +65,8 @@ type Listener struct {
 	session           *session      // nil if there is no connection
 	wantsDoorbellLock bool          // whether to hold the doorbell lock; while it is held, writers send notifications
 	roundTrip         time.Duration // how long the last ping took to arrive; 0 if none has arrived
-	outageLog         outageLog
+	outage            throttle.Throttle
+	wasConnected      bool  // whether there has ever been a connection
 	suspendReason     error // why the Listener must not connect now; nil if it may connect
 }
 
@@ -83,7 +86,6 @@ func New(o Options) *Listener {
 	return &Listener{
 		opts: o, notified: make(chan struct{}, 1), lockChanged: make(chan struct{}, 1), reconnected: make(chan struct{}, 1),
 		pingRequested: make(chan struct{}, 1), backOff: newBackOff(minReconnectDelay, maxReconnectDelay), id: "relay " + uuid.NewString(),
-		outageLog: outageLog{log: o.Logger},
 	}
 }
 
@@ -195,10 +197,7 @@ func (l *Listener) Run(ctx context.Context) {
 // connect opens the connection that LISTENs. pgxlisten calls it at the start, and again after each failure. After a failure, connect first
 // waits, so that it does not burden the database.
 func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
-	l.mu.Lock()
-	hasFailed := !l.outageLog.downSince.IsZero()
-	l.mu.Unlock()
-	if hasFailed {
+	if _, hasFailed := l.outage.Age(); hasFailed {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -262,7 +261,7 @@ func (l *Listener) recordLoss(err error) {
 		signal(l.session.received) // unblocks checkConnection, which may wait for a ping
 		l.session = nil
 	}
-	l.outageLog.recordFailure(err)
+	l.logFailed(err)
 	signal(l.lockChanged)
 }
 

@@ -125,7 +125,7 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 	if isFirst {
 		s.isVerified = true
 		l.backOff.Reset()
-		l.outageLog.recordConnected()
+		l.logConnected()
 	}
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)

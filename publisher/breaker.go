@@ -43,7 +43,7 @@ type breaker struct {
 	lastTestAt  time.Time // when an event was last sent to find out whether the destination works again; zero if none was sent
 	wasLogged   bool      // whether a line was logged when the breaker opened; if so, another is logged when it closes
 
-	// An unresponsive destination is usually tested on a separate session. If RabbitMQ refuses a second connection, these fields are used:
+	// An unresponsive destination is usually tested on a separate session. If RabbitMQ denies a second connection, these fields are used:
 	testOnMainSession      bool // whether the next event is sent on the main session, as a test
 	wasTestedOnMainSession bool // whether there was such a test; if so, a confirm on the main session closes the breaker
 

@@ -72,7 +72,7 @@ func TestStuckQueueWithoutASecondConnection(t *testing.T) {
 	b.publishUntil(events, 1, "9 acked")
 	wake()
 	b.publishUntil(events[:1], 0, "1 acked")
-	if !strings.Contains(b.logs.String(), "refuses a second connection") {
+	if !strings.Contains(b.logs.String(), "denies a second connection") {
 		t.Error(b.logs)
 	}
 }

@@ -83,7 +83,7 @@ func (p *Publisher) testUnresponsive(ctx context.Context) {
 			outcome := sender.send(ctx, &t.event)
 			sender.close()
 			switch dest := sender.builder.destinationOf(&t.event); {
-			case outcome.Verdict > event.Unknown || outcome.Code != 0: // RabbitMQ has answered, even if it refused the event
+			case outcome.Verdict > event.Unknown || outcome.Code != 0: // RabbitMQ has answered, even if it denied the event
 				p.breakers.recordResponse(dest)
 			case isConnectionLimit(sender.fatalErr):
 				p.breakers.allowTestOnMainSession(dest)
@@ -100,7 +100,7 @@ func (b *breakers) recordTest(br *breaker) {
 }
 
 // allowTestOnMainSession lets the relay send the next event for an unresponsive destination on the main session. It is called only if
-// RabbitMQ refuses a second connection. If the event gets no confirm, the relay has to reconnect, which delays all other events by the
+// RabbitMQ denies a second connection. If the event gets no confirm, the relay has to reconnect, which delays all other events by the
 // confirm timeout.
 func (b *breakers) allowTestOnMainSession(dest destination) {
 	b.mu.Lock()

@@ -42,7 +42,7 @@ func Check(ctx context.Context, o Options) (*CheckResult, error) {
 	}
 	result.ConfirmTime, result.ConfirmError = measureConfirm(ctx, s)
 	if result.ExchangeMissing = o.ExchangeType != "" && s.exchangeIsMissing(o.Exchange); !result.ExchangeMissing {
-		p.exchangeRefused.Store(true) // makes declareExchange check the permission
+		p.exchangeDenied.Store(true) // makes declareExchange check the permission
 		result.ExchangeError = p.declareExchange(s)
 	}
 	return result, nil
@@ -58,7 +58,7 @@ func (s *session) exchangeIsMissing(name string) bool {
 	return ok && e.Code == amqp.NotFound
 }
 
-// checkWritePermission returns an error if RabbitMQ refuses messages for an exchange. It publishes a message in an AMQP transaction, and
+// checkWritePermission returns an error if RabbitMQ denies messages for an exchange. It publishes a message in an AMQP transaction, and
 // rolls the transaction back. So RabbitMQ checks the permission, but no queue gets the message.
 func (s *session) checkWritePermission(exchange string) error {
 	err := s.withNewChannel(func(ch *amqp.Channel) error {
@@ -70,21 +70,21 @@ func (s *session) checkWritePermission(exchange string) error {
 		}
 		return ch.TxRollback()
 	})
-	if e, ok := errors.AsType[*amqp.Error](err); ok && isTopicRefused(e) {
+	if e, ok := errors.AsType[*amqp.Error](err); ok && isTopicDenied(e) {
 		return nil // the user may publish with other routing keys
 	}
 	return err
 }
 
 // withNewChannel opens a channel on the session's connection, calls request with the channel, and closes it. The session's own channel
-// stays open if RabbitMQ refuses the request.
+// stays open if RabbitMQ denies the request.
 func (s *session) withNewChannel(request func(*amqp.Channel) error) error {
 	ch, err := s.conn.Channel()
 	if err != nil {
 		return err
 	}
 	err = request(ch)
-	_ = ch.Close() // already closed if RabbitMQ refused the request
+	_ = ch.Close() // already closed if RabbitMQ denied the request
 	return err
 }
 

@@ -99,12 +99,12 @@ func TestBlocked(t *testing.T) {
 		t.Error(got)
 	}
 
-	// After a refusal, connecting needs an answer to a test message, which RabbitMQ does not read now.
+	// After a denial, connecting needs an answer to a test message, which RabbitMQ does not read now.
 	p, err := New(options(own.AMQPURL + "?connection_timeout=3000"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.exchangeRefused.Store(true)
+	p.exchangeDenied.Store(true)
 	stacktest.Eventually(t, "the reason is known", func() bool {
 		_, err := p.connect(t.Context())
 		return strings.Contains(err.Error(), "RabbitMQ blocks publishers")
@@ -211,7 +211,7 @@ func TestAwaitEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestRefusedConnections(t *testing.T) {
+func TestDeniedConnections(t *testing.T) {
 	t.Parallel()
 	right, err := url.Parse(stacktest.NewVhost(t))
 	if err != nil {
@@ -223,7 +223,7 @@ func TestRefusedConnections(t *testing.T) {
 	}{
 		"wrong password": {
 			func(u *url.URL) { u.User = url.UserPassword(u.User.Username(), "s3cret-word") },
-			[]string{`user "guest" is refused`, "not allowed"},
+			[]string{`user "guest" is denied access`, "not allowed"},
 		},
 		"missing vhost": {func(u *url.URL) { u.Path = "/missing" }, []string{`vhost "missing`, "530 NOT_ALLOWED"}},
 	} {
@@ -231,7 +231,7 @@ func TestRefusedConnections(t *testing.T) {
 			wrong := *right
 			test.spoil(&wrong)
 			b := run(t, options(wrong.String()))
-			r := b.refusal()
+			r := b.denial()
 			for _, part := range test.parts {
 				if !strings.Contains(r, part) {
 					t.Errorf("%s is not in %s", part, r)
@@ -246,7 +246,7 @@ func TestRefusedConnections(t *testing.T) {
 
 // An outage of a minute costs at most 20 attempts, and the first one after it comes within 5 seconds.
 func TestReconnectDelays(t *testing.T) {
-	backOff := newBackOff(minReconnectDelay, maxRefusedReconnectDelay)
+	backOff := newBackOff(minReconnectDelay, maxDeniedReconnectDelay)
 	var total time.Duration
 	for n := range 20 {
 		d := reconnectDelay(backOff, nil)

@@ -34,7 +34,7 @@ func errorText(err error) string {
 }
 
 // isClosedByPeer reports whether an attempt to connect may have failed because the server closed the connection. With TLS 1.3 a server can
-// refuse the client's certificate after the client has completed its part of the handshake. The client then gets the server's TLS error, or
+// deny the client's certificate after the client has completed its part of the handshake. The client then gets the server's TLS error, or
 // finds only that the connection is closed. The AMQP client does not always keep the type of such an error, so look at the text, too.
 func isClosedByPeer(err error) bool {
 	text := errorText(err)
@@ -65,7 +65,7 @@ func explainDialError(err error, uri amqp.URI) error {
 	case !ok:
 		return err
 	case e.Code == amqp.AccessRefused:
-		return &explainedError{fmt.Sprintf("user %q is refused: the name or password is wrong, or this user may only connect from "+
+		return &explainedError{fmt.Sprintf("user %q is denied access: the name or password is wrong, or this user may only connect from "+
 			"RabbitMQ's own host", uri.Username), err}
 	case e.Code == amqp.NotAllowed:
 		return &explainedError{fmt.Sprintf("user %q can't connect to vhost %q: the vhost does not exist, the user has no permission for it, "+
@@ -102,7 +102,7 @@ func isCausedByEvent(err error) bool {
 	return ok && e.Server && e.Code != amqp.ConnectionForced
 }
 
-// isConnectionLimit reports whether RabbitMQ refused a second connection with NOT_ALLOWED. Because the first connection was allowed, the
+// isConnectionLimit reports whether RabbitMQ denied a second connection with NOT_ALLOWED. Because the first connection was allowed, the
 // probable cause is a connection limit.
 func isConnectionLimit(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
@@ -116,13 +116,13 @@ func isOnlyChannelClosed(err error) bool {
 	return ok && e.Recover && isCausedByEvent(err)
 }
 
-// isTooLarge reports whether RabbitMQ refused a message because it is larger than the setting max_message_size.
+// isTooLarge reports whether RabbitMQ denied a message because it is larger than the setting max_message_size.
 func isTooLarge(e *amqp.Error) bool {
 	return e.Code == amqp.PreconditionFailed && strings.Contains(e.Reason, "message size")
 }
 
-// isTopicRefused reports whether RabbitMQ refused a message because the user has no permission for its routing key. In this case the user
+// isTopicDenied reports whether RabbitMQ denied a message because the user has no permission for its routing key. In this case the user
 // may publish to the exchange with other routing keys (https://www.rabbitmq.com/docs/access-control#topic-authorisation).
-func isTopicRefused(e *amqp.Error) bool {
+func isTopicDenied(e *amqp.Error) bool {
 	return e.Code == amqp.AccessRefused && strings.Contains(e.Reason, "access to topic")
 }

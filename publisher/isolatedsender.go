@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -54,16 +53,16 @@ func (p *Publisher) findUnresponsiveDestinations(ctx context.Context, b *batch, 
 // isolatedSender sends one event at a time on a separate session, and waits for the confirm before it sends the next event. So if RabbitMQ
 // closes that session or gives no confirm, it is clear which event is the cause, and other events are not affected.
 type isolatedSender struct {
-	publisher        *Publisher
-	builder          *messageBuilder
-	session          *session                 // the separate session; nil until the first event is sent, and after RabbitMQ has closed it
-	refusedExchanges map[string]event.Outcome // the exchanges that RabbitMQ refuses, by name, with the outcome of their events
-	fatalErr         error                    // why no more events can be sent; nil if events can be sent
+	publisher       *Publisher
+	builder         *messageBuilder
+	session         *session                 // the separate session; nil until the first event is sent, and after RabbitMQ has closed it
+	deniedExchanges map[string]event.Outcome // the exchanges that RabbitMQ denies, by name, with the outcome of their events
+	fatalErr        error                    // why no more events can be sent; nil if events can be sent
 }
 
 func newIsolatedSender(p *Publisher) *isolatedSender {
 	return &isolatedSender{
-		publisher: p, builder: newMessageBuilder(p.opts.Exchange, p.routingKey), refusedExchanges: map[string]event.Outcome{},
+		publisher: p, builder: newMessageBuilder(p.opts.Exchange, p.routingKey), deniedExchanges: map[string]event.Outcome{},
 	}
 }
 
@@ -75,7 +74,7 @@ func (s *isolatedSender) close() {
 
 // send sends an event again, waits for its confirm, and returns its outcome.
 func (s *isolatedSender) send(ctx context.Context, e *event.Event) event.Outcome {
-	if outcome, ok := s.refusedExchanges[s.builder.destinationOf(e).exchange]; ok {
+	if outcome, ok := s.deniedExchanges[s.builder.destinationOf(e).exchange]; ok {
 		return outcome
 	}
 	if ctx.Err() != nil {
@@ -102,7 +101,7 @@ func (s *isolatedSender) send(ctx context.Context, e *event.Event) event.Outcome
 	case len(unconfirmed) == 0:
 		return b.outcomes[0]
 	case isCausedByEvent(cause):
-		outcome := s.refusedOutcome(e, cause)
+		outcome := s.deniedOutcome(e, cause)
 		s.session.close()
 		s.session = nil
 		return outcome
@@ -114,19 +113,19 @@ func (s *isolatedSender) send(ctx context.Context, e *event.Event) event.Outcome
 	return unknownOutcome(s.fatalErr)
 }
 
-// refusedOutcome returns the outcome of an event because of which RabbitMQ closed the session. cause is RabbitMQ's error. If RabbitMQ
-// refuses the whole exchange, refusedOutcome saves the outcome for later events of this exchange. If this is the configured exchange, the
+// deniedOutcome returns the outcome of an event because of which RabbitMQ closed the session. cause is RabbitMQ's error. If RabbitMQ
+// denies the whole exchange, deniedOutcome saves the outcome for later events of this exchange. If this is the configured exchange, the
 // settings are the cause and not the event, so the outcome is Unknown.
-func (s *isolatedSender) refusedOutcome(e *event.Event, cause error) event.Outcome {
+func (s *isolatedSender) deniedOutcome(e *event.Event, cause error) event.Outcome {
 	amqpErr, _ := errors.AsType[*amqp.Error](cause)
 	dest, vhost := s.builder.destinationOf(e), s.session.endpoint.uri.Vhost
-	verdict, why := event.ClosedChannel, "RabbitMQ refuses it for "
-	exchangeRefused := false
+	verdict, why := event.ClosedChannel, "RabbitMQ does not allow it for "
+	exchangeDenied := false
 	switch amqpErr.Code {
 	case amqp.NotFound:
-		exchangeRefused, why = true, "there is no such exchange: "
+		exchangeDenied, why = true, "there is no such exchange: "
 	case amqp.AccessRefused:
-		exchangeRefused, why = !isTopicRefused(amqpErr), "no permission to publish to "
+		exchangeDenied, why = !isTopicDenied(amqpErr), "no permission to publish to "
 	case amqp.PreconditionFailed, amqp.FrameError, amqp.SyntaxError, amqp.UnexpectedFrame:
 		verdict, why = event.Unsendable, "RabbitMQ can't accept it for "
 		if isTooLarge(amqpErr) {
@@ -138,22 +137,21 @@ func (s *isolatedSender) refusedOutcome(e *event.Event, cause error) event.Outco
 		Code:    amqpErr.Code,
 		Reason:  fmt.Sprintf("%s%s in vhost %q (%s)", why, dest, vhost, errorText(cause)),
 	}
-	if exchangeRefused && dest.exchange == s.publisher.opts.Exchange {
+	if exchangeDenied && dest.exchange == s.publisher.opts.Exchange {
 		outcome.Verdict = event.Unknown
 		if amqpErr.Code == amqp.AccessRefused {
-			s.publisher.stopForRefusedExchange(s.publisher.opts.explainExchangeError(cause, vhost))
+			s.publisher.stopForDeniedExchange(s.publisher.opts.explainExchangeError(cause, vhost))
 		}
 	}
-	if exchangeRefused {
-		s.refusedExchanges[dest.exchange] = outcome
+	if exchangeDenied {
+		s.deniedExchanges[dest.exchange] = outcome
 	}
 	return outcome
 }
 
-// logConnectionLimit logs that RabbitMQ refuses a second connection because of a connection limit. It logs this at most once a minute.
+// logConnectionLimit logs that RabbitMQ denies a second connection because of a connection limit. It logs this at most once a minute.
 func (p *Publisher) logConnectionLimit(err error) {
-	now := time.Now().UnixNano()
-	if last := p.connectionLimitLoggedAt.Load(); now-last >= int64(logInterval) && p.connectionLimitLoggedAt.CompareAndSwap(last, now) {
-		p.opts.Logger.Warn("RabbitMQ refuses a second connection: raise the connection limit of the user or vhost", "error", err)
+	if p.connectionLimitLog.Allow() {
+		p.opts.Logger.Warn("RabbitMQ denies a second connection: raise the connection limit of the user or vhost", "error", err)
 	}
 }

@@ -84,8 +84,8 @@ func run(tb testing.TB, o Options) *fixture {
 	return b
 }
 
-// refusal waits until connecting has failed, and returns the reason. It ignores a timeout, which only shows that the machine is slow.
-func (b *fixture) refusal() (reason string) {
+// denial waits until connecting has failed, and returns the reason. It ignores a timeout, which only shows that the machine is slow.
+func (b *fixture) denial() (reason string) {
 	b.tb.Helper()
 	stacktest.Eventually(b.tb, "the connection is refused", func() bool {
 		isLogged := strings.Contains(b.logs.String(), "no connection")

@@ -15,7 +15,7 @@ const (
 	// maxShortString is the maximum size of an AMQP short string in bytes (AMQP 0-9-1, 4.2.5.3).
 	maxShortString = 255
 	// maxPayload is the maximum size of a payload in bytes. This is the highest value that RabbitMQ allows for its setting
-	// max_message_size. If the setting is lower, RabbitMQ itself refuses messages that are too large.
+	// max_message_size. If the setting is lower, RabbitMQ itself denies messages that are too large.
 	maxPayload = 512 << 20
 
 	// headerFrameOverhead is the size in bytes of the frame with a message's headers and properties (AMQP 0-9-1, 4.2.6.1), without the

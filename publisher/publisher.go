@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // Options configure a Publisher. New does not check all of them, because package config has already checked the values from users.
@@ -65,15 +66,15 @@ type Publisher struct {
 	builder    *messageBuilder // converts events to messages; hold publishMu while you call its method build
 	breakers   *breakers
 
-	session         atomic.Pointer[session] // the main session, on which Publish sends events; nil if there is no connection
-	nextEndpoint    atomic.Int64            // index of the URL to try first: the one that worked last, or the next one after a failure
-	exchangeRefused atomic.Bool             // whether RabbitMQ has refused a message for Options.Exchange, and may still do so
-	queueRejected   chan struct{}           // receives a value when a queue has rejected an event on the main session
-	goroutines      sync.WaitGroup          // all goroutines that Run has started
-	publishMu       sync.Mutex              // held while Publish sends events, because the builder can build only one message at a time
+	session        atomic.Pointer[session] // the main session, on which Publish sends events; nil if there is no connection
+	nextEndpoint   atomic.Int64            // index of the URL to try first: the one that worked last, or the next one after a failure
+	exchangeDenied atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
+	queueRejected  chan struct{}           // receives a value when a queue has rejected an event on the main session
+	goroutines     sync.WaitGroup          // all goroutines that Run has started
+	publishMu      sync.Mutex              // held while Publish sends events, because the builder can build only one message at a time
 
-	findFaultyEventMu       sync.Mutex   // held by findFaultyEvent, so that it opens only one additional connection at a time
-	connectionLimitLoggedAt atomic.Int64 // when the relay last logged that RabbitMQ allows no second connection, as Unix time in nanoseconds
+	findFaultyEventMu  sync.Mutex // held by findFaultyEvent, so that it opens only one additional connection at a time
+	connectionLimitLog throttle.Throttle
 
 	delayedChecksMu sync.Mutex
 	delayedChecks   map[string]delayedCheck // for each exchange, by name, whether it delays messages

@@ -198,7 +198,7 @@ func TestConfiguredExchangeMissing(t *testing.T) {
 	o.ExchangeType = ""
 	b, ch := run(t, o), openChannel(t, url)
 	stacktest.Eventually(t, "the error is logged", func() bool { return strings.Contains(b.logs.String(), "does not exist") })
-	if r := b.refusal(); !strings.Contains(r, `exchange "outbox" in vhost "`+b.vhost+`" does not exist`) ||
+	if r := b.denial(); !strings.Contains(r, `exchange "outbox" in vhost "`+b.vhost+`" does not exist`) ||
 		!strings.Contains(r, "--exchange-type") {
 		t.Error(r)
 	}
@@ -231,9 +231,9 @@ func TestPermissionLostAndGranted(t *testing.T) {
 				t.Fatal(o)
 			}
 		}
-		return b.exchangeRefused.Load()
+		return b.exchangeDenied.Load()
 	})
-	if n := strings.Count(b.logs.String(), "refuses the configured exchange, retrying"); n != 1 {
+	if n := strings.Count(b.logs.String(), "denies the configured exchange, retrying"); n != 1 {
 		t.Errorf("%d lines about it:\n%s", n, b.logs)
 	}
 	stacktest.SetPermissions(t, url, "guest", ".*")
@@ -260,7 +260,7 @@ func TestTopicPermission(t *testing.T) {
 	if r := outcomes[5].Reason; !strings.Contains(r, `no permission to publish to exchange "outbox" with routing key "b"`) {
 		t.Error(r)
 	}
-	if b.exchangeRefused.Load() {
+	if b.exchangeDenied.Load() {
 		t.Error(b.logs)
 	}
 }
@@ -272,7 +272,7 @@ func TestExchangeOfAnotherType(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := run(t, options(url))
-	r := b.refusal()
+	r := b.denial()
 	for _, part := range []string{`exchange "outbox"`, "topic", "--exchange-type", "inequivalent arg 'type'"} {
 		if !strings.Contains(r, part) {
 			t.Errorf("%s is not in %s", part, r)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 const (
@@ -15,14 +17,12 @@ const (
 	// maxOutageReconnectDelay is the maximum delay between two attempts to connect while RabbitMQ is down. It is short, so that events are
 	// published again within 5 s after RabbitMQ is back.
 	maxOutageReconnectDelay = 4500 * time.Millisecond
-	// maxRefusedReconnectDelay is the maximum delay between two attempts to connect if RabbitMQ is up but refuses the connection. It is
+	// maxDeniedReconnectDelay is the maximum delay between two attempts to connect if RabbitMQ is up but denies the connection. It is
 	// longer, because somebody then has to change a setting or a permission.
-	maxRefusedReconnectDelay = 15 * time.Second
+	maxDeniedReconnectDelay = 15 * time.Second
 	// stableSessionAge is the age at which a session counts as stable. After the loss of a stable session, the delays between attempts to
 	// connect start with minReconnectDelay again.
 	stableSessionAge = 10 * time.Second
-	// logInterval is the minimum time between log lines about the same outage.
-	logInterval = time.Minute
 
 	// If a queue rejects messages, the relay opens a new session after a delay, because the queue may accept messages from a new session.
 	// minReplaceDelay and maxReplaceDelay limit this delay. The minimum is long enough for a quorum queue to elect a new leader.
@@ -30,16 +30,16 @@ const (
 	maxReplaceDelay = time.Minute
 )
 
-// errExchangeRefused means that the relay itself has closed the session, because RabbitMQ refuses the configured exchange.
-var errExchangeRefused = errors.New("RabbitMQ refuses the configured exchange")
+// errExchangeDenied means that the relay itself has closed the session, because RabbitMQ denies the configured exchange.
+var errExchangeDenied = errors.New("RabbitMQ denies the configured exchange")
 
 // Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection and returns nil. Before you cancel ctx, wait for the
 // outcomes of all events, because confirms that arrive later are lost.
 func (p *Publisher) Run(ctx context.Context) error {
 	p.goroutines.Go(func() { p.testUnresponsive(ctx) })
 	defer p.goroutines.Wait()
-	backOff := newBackOff(minReconnectDelay, maxRefusedReconnectDelay)
-	downSince, loggedAt := time.Now(), time.Time{}
+	backOff := newBackOff(minReconnectDelay, maxDeniedReconnectDelay)
+	var outage throttle.Throttle
 	for ctx.Err() == nil {
 		s, err := p.connect(ctx)
 		if err == nil {
@@ -48,12 +48,13 @@ func (p *Publisher) Run(ctx context.Context) error {
 			if time.Since(connectedAt) > stableSessionAge || isOnlyChannelClosed(err) {
 				backOff.Reset()
 			}
-			downSince, loggedAt = time.Now(), time.Now() // runSession has logged that the connection is lost
+			outage.Reset()
+			outage.Allow() // runSession has logged that the connection is lost
 		} else {
 			p.setSession(nil, State{Reason: err.Error()})
-			if ctx.Err() == nil && time.Since(loggedAt) >= logInterval {
-				loggedAt = time.Now()
-				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", time.Since(downSince).Round(time.Second))
+			if ctx.Err() == nil && outage.Allow() {
+				downFor, _ := outage.Age()
+				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor.Round(time.Second))
 			}
 		}
 		select {
@@ -71,7 +72,7 @@ func newBackOff(minDelay, maxDelay time.Duration) *backoff.ExponentialBackOff {
 }
 
 // reconnectDelay returns the delay before the next attempt to connect. err is the reason why the last attempt failed or the last connection
-// was lost. If RabbitMQ itself has refused the connection or closed the channel, the delay can grow to maxRefusedReconnectDelay. After all
+// was lost. If RabbitMQ itself has denied the connection or closed the channel, the delay can grow to maxDeniedReconnectDelay. After all
 // other failures it is at most maxOutageReconnectDelay.
 func reconnectDelay(backOff *backoff.ExponentialBackOff, err error) time.Duration {
 	delay := backOff.NextBackOff()
@@ -114,7 +115,7 @@ func (p *Publisher) openSession(ctx context.Context, o sessionOptions) (*session
 }
 
 // declareExchange declares the configured exchange. If no exchange type is configured, it only checks that the exchange exists. If RabbitMQ
-// has refused a message for the exchange, declareExchange also checks the permission. So connecting fails until somebody grants it.
+// has denied a message for the exchange, declareExchange also checks the permission. So connecting fails until somebody grants it.
 func (p *Publisher) declareExchange(s *session) error {
 	o := &p.opts
 	const durable, autoDelete, internal, noWait = true, false, false, false
@@ -127,9 +128,9 @@ func (p *Publisher) declareExchange(s *session) error {
 		}
 		return ch.ExchangeDeclare(o.Exchange, o.ExchangeType, durable, autoDelete, internal, noWait, nil)
 	})
-	if err == nil && p.exchangeRefused.Load() {
+	if err == nil && p.exchangeDenied.Load() {
 		if err = s.checkWritePermission(o.Exchange); err == nil {
-			p.exchangeRefused.Store(false)
+			p.exchangeDenied.Store(false)
 			o.Logger.Info("RabbitMQ accepts messages for the configured exchange again")
 		}
 	}
@@ -215,8 +216,8 @@ func (p *Publisher) setSession(s *session, state State) {
 	defer p.mu.Unlock()
 	p.session.Store(s)
 	p.setState(state)
-	if s != nil && p.exchangeRefused.Load() { // RabbitMQ has refused the exchange while this session was opened, so check the permission
-		s.markLost(errExchangeRefused)
+	if s != nil && p.exchangeDenied.Load() { // RabbitMQ has denied the exchange while this session was opened, so check the permission
+		s.markLost(errExchangeDenied)
 	}
 }
 
@@ -248,13 +249,13 @@ func (p *Publisher) setBlocked(s *session, b amqp.Blocking) {
 	}
 }
 
-// stopForRefusedExchange closes the main session because RabbitMQ refuses the configured exchange. So nothing is published until Run has
+// stopForDeniedExchange closes the main session because RabbitMQ denies the configured exchange. So nothing is published until Run has
 // reconnected, which succeeds only when RabbitMQ accepts messages for the exchange.
-func (p *Publisher) stopForRefusedExchange(err error) {
-	if !p.exchangeRefused.Swap(true) {
-		p.opts.Logger.Error("RabbitMQ refuses the configured exchange, retrying", "error", err)
+func (p *Publisher) stopForDeniedExchange(err error) {
+	if !p.exchangeDenied.Swap(true) {
+		p.opts.Logger.Error("RabbitMQ denies the configured exchange, retrying", "error", err)
 	}
 	if s := p.session.Load(); s != nil {
-		s.markLost(errExchangeRefused)
+		s.markLost(errExchangeDenied)
 	}
 }

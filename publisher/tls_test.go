@@ -79,7 +79,7 @@ func TestTLS(t *testing.T) {
 				b.want(b.publish(newEvents("a", 100)...), "100 returned")
 				return
 			}
-			if r := b.refusal(); !strings.Contains(r, test.wrong) {
+			if r := b.denial(); !strings.Contains(r, test.wrong) {
 				t.Error(r)
 			}
 		})
@@ -88,13 +88,13 @@ func TestTLS(t *testing.T) {
 		front := tlsFront(t, plain, &tls.Config{Certificates: pairs(ours.issue(t, "127.0.0.1", time.Hour))})
 		front.Scheme = "amqp"
 		b := run(t, options(front.String()))
-		if r := b.refusal(); !strings.Contains(r, "the AMQP handshake failed") {
+		if r := b.denial(); !strings.Contains(r, "the AMQP handshake failed") {
 			t.Error(r)
 		}
 	})
 	t.Run("plain server", func(t *testing.T) {
 		b := run(t, options(strings.Replace(plain, "amqp://", "amqps://", 1)))
-		if r := b.refusal(); !strings.Contains(r, "does not use TLS") {
+		if r := b.denial(); !strings.Contains(r, "does not use TLS") {
 			t.Error(r)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -16,8 +17,6 @@ const (
 	gaugesMaxAge = 5 * time.Second
 	// gaugesTimeout is the timeout of the query. It is short because a scrape gets no metrics at all until the query ends.
 	gaugesTimeout = 2 * time.Second
-	// gaugesWarningInterval is the shortest time between two warnings that the query failed.
-	gaugesWarningInterval = time.Minute
 )
 
 // gaugeCollector is a Prometheus collector that queries the table of events at each scrape. It returns no metrics if the query fails.
@@ -27,11 +26,11 @@ type gaugeCollector struct {
 
 	events, oldestPending, oldestTransaction, heldKeys *prometheus.Desc
 
-	mu        sync.Mutex
-	latest    scanner.Gauges // result of the last query
-	queriedAt time.Time      // when the last query ended
-	succeeded bool           // whether the last query succeeded
-	warnedAt  time.Time      // when the last warning was logged
+	mu         sync.Mutex
+	latest     scanner.Gauges // result of the last query
+	queriedAt  time.Time      // when the last query ended
+	succeeded  bool           // whether the last query succeeded
+	failureLog throttle.Throttle
 }
 
 // newGaugeCollector returns a collector that queries the table with readGauges.
@@ -85,8 +84,7 @@ func (g *gaugeCollector) currentValues() (values scanner.Gauges, ok bool) {
 	var err error
 	g.latest, err = g.readGauges(ctx)
 	g.queriedAt, g.succeeded = time.Now(), err == nil
-	if err != nil && time.Since(g.warnedAt) >= gaugesWarningInterval {
-		g.warnedAt = time.Now()
+	if err != nil && g.failureLog.Allow() {
 		g.log.Warn("metrics lack the number of events and the age of the oldest", "error", err)
 	}
 	return g.latest, g.succeeded

@@ -21,6 +21,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -114,7 +116,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		MaxInFlight: c.maxInFlight(), MaxInFlightBytes: maxBytesInFlight,
 		Logger: componentLogger(log, "relay"), Metrics: dispatch.NewMetrics(registry), Trace: trace,
 		RetryRequests: pub.RetryRequests(),
-	}, sc, sc, pub, listenerOrNil)
+	}, dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: sc.SaveReport}, pub, listenerOrNil)
 
 	// The connections stay open after ctx is done, until Run returns, because the relay still waits for confirms and saves the last outcomes.
 	var goroutines sync.WaitGroup
@@ -151,7 +153,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		log.Info("stopped", "cause", context.Cause(ctx), "unsettled", 0)
 		return nil
 	}
-	goroutines.Go(func() { setup.run(connCtx) })
+	goroutines.Go(func() { periodic.Run(connCtx, setup.job()) })
 	if lis != nil {
 		goroutines.Go(func() { lis.Run(connCtx) })
 	}
@@ -209,7 +211,7 @@ func (c *RunCommand) waitForDatabase(ctx context.Context, sc *scanner.Scanner, s
 	var notifyOnce sync.Once
 	backOff := backoff.NewExponentialBackOff()
 	backOff.InitialInterval, backOff.MaxInterval = 100*time.Millisecond, 5*time.Second
-	var warnedAt time.Time
+	var outage throttle.Throttle
 	for {
 		err := c.checkSchema(ctx, sc)
 		if _, wrongSchema := errors.AsType[*sql.SchemaError](err); wrongSchema {
@@ -221,14 +223,13 @@ func (c *RunCommand) waitForDatabase(ctx context.Context, sc *scanner.Scanner, s
 		notifyOnce.Do(func() { notifySystemd(log, daemon.SdNotifyReady) })
 		if err == nil {
 			setup.blockedReason.Store("")
-			if !warnedAt.IsZero() {
+			if _, wasDown := outage.Reset(); wasDown {
 				log.Info("database answers")
 			}
 			return nil
 		}
 		setup.blockedReason.Store(err.Error())
-		if time.Since(warnedAt) >= time.Minute {
-			warnedAt = time.Now()
+		if outage.Allow() {
 			log.Warn("waiting for the database", "error", err)
 		}
 		select {

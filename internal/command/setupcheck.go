@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -17,8 +19,6 @@ const (
 	setupCheckInterval = 10 * time.Second
 	// setupCheckTimeout is the timeout of one check.
 	setupCheckTimeout = 3 * time.Second
-	// setupReminderInterval is the time between two log lines about a problem that stops all events. Other problems are logged only once.
-	setupReminderInterval = time.Minute
 )
 
 // setupCheck checks every few seconds whether the database is set up as the relay needs it. It finds problems that stop or delay events
@@ -30,28 +30,21 @@ type setupCheck struct {
 	listener *listener.Listener // nil with --wake=none
 	log      *slog.Logger
 
-	loggedAt      map[string]time.Time // when the failure of a check was last logged, by the name of the check
-	blockedReason atomic.Value         // string with the reason why no event can be relayed; "" if events can be relayed
+	problems      map[string]*throttle.Throttle // the checks that fail, by name
+	blockedReason atomic.Value                  // string with the reason why no event can be relayed; "" if events can be relayed
 }
 
 func newSetupCheck(sc *scanner.Scanner, schema string, lis *listener.Listener, log *slog.Logger) *setupCheck {
-	c := &setupCheck{scanner: sc, schema: schema, listener: lis, log: log, loggedAt: map[string]time.Time{}}
+	c := &setupCheck{scanner: sc, schema: schema, listener: lis, log: log, problems: map[string]*throttle.Throttle{}}
 	c.blockedReason.Store("")
 	return c
 }
 
-// run repeats the check until ctx is done.
-func (c *setupCheck) run(ctx context.Context) {
-	tick := time.NewTicker(setupCheckInterval)
-	defer tick.Stop()
-	for {
-		c.check(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
+// job returns the job that runs the check, for the first time at once.
+func (c *setupCheck) job() periodic.Job {
+	job := periodic.Every(setupCheckInterval, c.check)
+	job.Delay = 0
+	return job
 }
 
 // check looks once for problems in the set-up of the database. When a problem that blocked all events is over, check makes the scanner
@@ -83,8 +76,8 @@ func (c *setupCheck) check(ctx context.Context) {
 	}
 }
 
-// suspendOrResumeListener stops the listener while PostgreSQL's notification queue is nearly full, because PostgreSQL refuses commits with
-// notifications when the queue is full. It restarts the listener when the queue has room again.
+// suspendOrResumeListener stops the listener while PostgreSQL's notification queue is nearly full, because commits with
+// notifications fail when the queue is full. It restarts the listener when the queue has room again.
 func (c *setupCheck) suspendOrResumeListener(queueFinding *doctor.Finding) {
 	if queueFinding.Level == doctor.Failure {
 		c.listener.Suspend(errors.New("PostgreSQL's notification queue fills up, so the relay does without notifications"))
@@ -94,15 +87,21 @@ func (c *setupCheck) suspendOrResumeListener(queueFinding *doctor.Finding) {
 }
 
 // logChange logs the result of a check if it has changed since the last call. A problem that blocks all events is logged again every
-// setupReminderInterval.
+// minute.
 func (c *setupCheck) logChange(f *doctor.Finding) {
-	loggedAt, wasLogged := c.loggedAt[f.Check]
-	switch {
-	case f.Level == doctor.OK && wasLogged:
-		delete(c.loggedAt, f.Check)
-		c.log.Info("the database is set up as the relay needs it again", "check", f.Check)
-	case f.Level != doctor.OK && (!wasLogged || f.StopsAllEvents && time.Since(loggedAt) >= setupReminderInterval):
-		c.loggedAt[f.Check] = time.Now()
+	problem, isKnown := c.problems[f.Check]
+	if f.Level == doctor.OK {
+		if isKnown {
+			delete(c.problems, f.Check)
+			c.log.Info("the database is set up as the relay needs it again", "check", f.Check)
+		}
+		return
+	}
+	if !isKnown {
+		problem = &throttle.Throttle{}
+		c.problems[f.Check] = problem
+	}
+	if (!isKnown || f.StopsAllEvents) && problem.Allow() {
 		c.log.Warn("the database is not set up as the relay needs it", "check", f.Check, "error", f.Text, "remedy", f.Remedy)
 	}
 }

@@ -39,9 +39,9 @@ func (d *dispatcher) claimNew(
 	defer cancel()
 	defer d.opts.Metrics.observeClaim(time.Now())
 	if wake.expectsFew() && !fullScan {
-		claim, state, err = d.outbox.ClaimNotified(ctx, limit) // the statement of ClaimNotified is quicker if there are only a few events
+		claim, state, err = d.table.Outbox.ClaimNotified(ctx, limit) // the statement of ClaimNotified is quicker if there are only a few events
 	} else {
-		claim, state, err = d.outbox.ClaimFresh(ctx, fullScan, limit)
+		claim, state, err = d.table.Outbox.ClaimFresh(ctx, fullScan, limit)
 	}
 	return claim, state, timeout.adjust(ctx, d.opts.Lease, err)
 }
@@ -86,7 +86,7 @@ func (d *dispatcher) claimDue(ctx, drainCtx context.Context, suspects bool) (n i
 	}
 	claimCtx, cancel := context.WithTimeout(drainCtx, d.claimTimeout.duration(d.opts.Lease))
 	defer cancel()
-	claim, dueState, err := d.outbox.ClaimDue(claimCtx, suspects, limit)
+	claim, dueState, err := d.table.Outbox.ClaimDue(claimCtx, suspects, limit)
 	if err = d.claimTimeout.adjust(claimCtx, d.opts.Lease, err); err == nil {
 		d.publish(ctx, drainCtx, claim, ReasonDue)
 	}

@@ -28,7 +28,7 @@ type dispatcher struct {
 	graceEnded       <-chan time.Time // receives a value when these notifications count as missed; nil if there are none
 	claimTimeout     claimTimeout     // timeout of all claims except full scans
 	scanTimeout      claimTimeout     // timeout of full scans, which start at the lowest sequence number
-	nextSuspectAt    time.Time        // when the next suspect may be claimed, an event that may have crashed a relay
+	nextSuspectAt    time.Time        // when the next suspect may be claimed
 	othersNotifiedAt time.Time        // when this relay last notified the other relays
 }
 

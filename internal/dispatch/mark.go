@@ -64,7 +64,7 @@ func (r *Relay) markBatches(ctx context.Context, batches []*batch, markRetry *op
 		}
 	}
 	for isRepeated := false; ; isRepeated = true {
-		unmarked, err := r.outbox.Mark(ctx, marks)
+		unmarked, err := r.table.Outbox.Mark(ctx, marks)
 		if err == nil {
 			failpoint.Here("marked")
 			markRetry.recordSuccess()
@@ -139,14 +139,14 @@ func (r *Relay) recordMarked(batches []*batch, marks []event.Mark, lost int) {
 		r.opts.Logger.Debug("marked", "claim_id", b.claim.ID, "events", len(b.claim.Events), "wake", b.reason)
 	}
 	if handedBack > 0 {
-		r.eventLog.countEvents(slog.LevelInfo, "events handed back, no attempt spent", "", handedBack)
+		r.eventLog.CountEvents(slog.LevelInfo, "events handed back, no attempt spent", "", handedBack)
 	}
-	r.eventLog.flush(reminderInterval)
+	r.eventLog.Flush()
 }
 
 // logFailure logs an event that RabbitMQ did not accept. more contains further log keys and values.
 func (r *Relay) logFailure(level slog.Level, message string, e *event.Event, b *batch, o event.Outcome, more ...any) {
-	r.eventLog.countEvents(level, message, o.Reason, 1, append([]any{
+	r.eventLog.CountEvents(level, message, o.Reason, 1, append([]any{
 		"event_id", e.ID, "event_type", e.Type, "aggregate_id", e.AggregateID, "attempt", e.Attempt,
 		"wake", b.reason, "lag", e.LagAt(b.confirmedAt).Round(time.Microsecond), "claim_id", b.claim.ID,
 		"outcome", o.Verdict.String(), "error", o.Reason,
@@ -178,7 +178,7 @@ func (r *Relay) logLate(b *batch, marks []event.Mark) {
 	case slowest.Held:
 		cause = "order"
 	}
-	r.eventLog.countEvents(slog.LevelInfo, "events were late", cause, late,
+	r.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, late,
 		"event_id", slowest.ID, "event_type", slowest.Type, "aggregate_id", slowest.AggregateID, "attempt", slowest.Attempt,
 		"wake", b.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", b.claim.ID)
 }

@@ -13,6 +13,6 @@ const notificationGrace = time.Second
 func (r *Relay) reportMissed(events int) {
 	r.opts.Metrics.MissedNotifications.Add(float64(events))
 	r.stats.AddMissedNotifications(events)
-	r.eventLog.countEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause", "", events)
-	r.eventLog.flush(reminderInterval)
+	r.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause", "", events)
+	r.eventLog.Flush()
 }

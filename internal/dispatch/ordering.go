@@ -10,6 +10,14 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
+// HeldEvents contains the events that wait for an earlier event with the same ordering key.
+type HeldEvents interface {
+	// Release makes events with these ordering keys due if the earlier events are finished now. It returns their number.
+	Release(ctx context.Context, orderingKeys []string) (released int, err error)
+	// FindReleasable returns the ordering keys of events that still wait although the earlier events are finished.
+	FindReleasable(ctx context.Context) (orderingKeys []string, err error)
+}
+
 // eventRun is a part of a claim that is published as a batch of its own. It contains either events with the same ordering key, which have
 // to be published one after another, or events that can be published together.
 type eventRun struct {
@@ -121,22 +129,22 @@ func (f *finishedKeys) take() []string {
 // may wait for this long after an operator has discarded the one before them.
 const maxReleaseInterval = 5 * time.Second
 
-// releaseHeld makes events due as soon as the earlier events with the same ordering key are finished. It also searches regularly for events
-// that still wait, because an operator has discarded the event before them, or because the relay that finished it has died. It returns when
-// ctx is done.
+// findReleasable searches for events that still wait, because an operator has discarded the event before them, or because the relay that
+// finished it has died. It passes their keys to releaseHeld.
+func (r *Relay) findReleasable(ctx context.Context) {
+	keys, err := r.table.Held.FindReleasable(ctx)
+	if err != nil {
+		r.opts.Logger.Debug("no search for events that wait for their ordering key", "error", err)
+	}
+	r.finished.add(keys...)
+}
+
+// releaseHeld makes events due as soon as the earlier events with the same ordering key are finished. It returns when ctx is done.
 func (r *Relay) releaseHeld(ctx context.Context) {
-	search := time.NewTicker(min(r.renewInterval(), maxReleaseInterval))
-	defer search.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-search.C:
-			keys, err := r.maintenance.FindReleasable(ctx)
-			if err != nil {
-				r.opts.Logger.Debug("no search for events that wait for their ordering key", "error", err)
-			}
-			r.finished.add(keys...)
 		case <-r.finished.added:
 			if r.releaseNext(ctx) > 0 {
 				r.requestPoll()
@@ -153,14 +161,14 @@ func (r *Relay) releaseForOthers(ctx context.Context) {
 	}
 }
 
-// releaseNext makes the next events with the ordering keys in r.finished due, and returns their number. If that fails, releaseHeld finds
+// releaseNext makes the next events with the ordering keys in r.finished due, and returns their number. If that fails, findReleasable finds
 // them with its next search.
 func (r *Relay) releaseNext(ctx context.Context) (released int) {
 	keys := r.finished.take()
 	if len(keys) == 0 {
 		return 0
 	}
-	released, err := r.maintenance.Release(ctx, keys)
+	released, err := r.table.Held.Release(ctx, keys)
 	if err != nil {
 		r.opts.Logger.Debug("the next events of some ordering keys were not released", "error", err)
 	}

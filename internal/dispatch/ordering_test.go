@@ -46,7 +46,7 @@ func TestEventsOfAKeyAreSentOneAfterAnother(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
-		}, b, b, b, nil)
+		}, b.table(), b, nil)
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
 		go func() { ended <- r.Run(ctx) }()
@@ -88,7 +88,7 @@ func TestAllEventsAreInFlightWhileSendingBlocks(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
-		}, b, b, b, nil)
+		}, b.table(), b, nil)
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
 		go func() { ended <- r.Run(ctx) }()

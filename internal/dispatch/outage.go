@@ -7,53 +7,51 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
-// reminderInterval is the time between two log lines about a problem that lasts.
-const reminderInterval = time.Minute
-
-// outageLog logs outages of the database: one line when the first operation fails, one a minute while any operation fails, and one when all
-// work again. Each operation has a name, such as "claiming". Any goroutine may call the methods.
-type outageLog struct {
+// databaseOutage records which operations on the database fail. It logs when the first one fails, once a minute while any fails, and when
+// all work again. Each operation has a name, such as "claiming". Any goroutine may call the methods.
+type databaseOutage struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
 	failing  map[string]error // last error of each operation that fails, by the name of the operation
-	began    time.Time        // when the outage began
-	loggedAt time.Time        // when the last line was logged
+	throttle throttle.Throttle
 }
 
 // recordFailure records that an operation failed with err.
-func (o *outageLog) recordFailure(operation string, err error) {
+func (o *databaseOutage) recordFailure(operation string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	now := time.Now()
+	downFor, wasDown := o.throttle.Age()
 	switch {
-	case len(o.failing) == 0:
+	case !o.throttle.Allow():
+	case wasDown:
+		o.log.Warn("still waiting for the database", "while", operation, "error", err, "down_for", downFor.Round(time.Second))
+	default:
 		o.failing = map[string]error{}
-		o.began, o.loggedAt = now, now
 		o.log.Warn("waiting for the database", "while", operation, "error", err)
-	case now.Sub(o.loggedAt) >= reminderInterval:
-		o.loggedAt = now
-		o.log.Warn("still waiting for the database", "while", operation, "error", err, "down_for", now.Sub(o.began).Round(time.Second))
 	}
 	o.failing[operation] = err
 }
 
 // recordSuccess records that an operation works.
-func (o *outageLog) recordSuccess(operation string) {
+func (o *databaseOutage) recordSuccess(operation string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.failing[operation] == nil {
 		return
 	}
 	if delete(o.failing, operation); len(o.failing) == 0 {
-		o.log.Info("database works again", "down_for", time.Since(o.began).Round(time.Millisecond))
+		downFor, _ := o.throttle.Reset()
+		o.log.Info("database works again", "down_for", downFor.Round(time.Millisecond))
 	}
 }
 
 // err returns the last error of an operation that fails, or nil if all operations work.
-func (o *outageLog) err() error {
+func (o *databaseOutage) err() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, err := range o.failing {
@@ -63,9 +61,9 @@ func (o *outageLog) err() error {
 }
 
 // operationRetry helps a goroutine to repeat an operation on the database until it succeeds. It waits after each failure, with back-off,
-// and reports failures and successes to the outageLog. Only this goroutine may use it.
+// and reports failures and successes to the databaseOutage. Only this goroutine may use it.
 type operationRetry struct {
-	outage    *outageLog
+	outage    *databaseOutage
 	operation string
 	backoff   *backoff.ExponentialBackOff
 }

@@ -14,7 +14,7 @@ import (
 func TestOutageIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		o := outageLog{log: slog.New(slog.NewTextHandler(&log, nil))}
+		o := databaseOutage{log: slog.New(slog.NewTextHandler(&log, nil))}
 		for range 600 {
 			o.recordFailure("claiming", errors.New("refused"))
 			o.recordFailure("marking", errors.New("refused"))

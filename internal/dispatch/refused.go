@@ -13,15 +13,24 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// retryRefused tries again to write the outcomes of refused events, and logs newly refused ones. An event is refused if PostgreSQL returns
-// an error for its row, although the same statement works for other rows. reportNeeded is true if events were newly refused, or if none is
-// refused any more. Then the relay has to save a new report.
-func (r *Relay) retryRefused(ctx context.Context) (reportNeeded bool) {
-	published, err := r.maintenance.MarkRefused(ctx)
+// Refusals contains the events whose rows PostgreSQL refuses (see event.Refusal).
+type Refusals interface {
+	// MarkRefused tries again to write the outcomes of refused events, and returns the number of those that became PUBLISHED.
+	MarkRefused(ctx context.Context) (published int, err error)
+	// CountRefused returns the number of refused events, and an error if PostgreSQL refuses every event.
+	CountRefused() (events int, allRefusedErr error)
+	// NewlyRefused returns the events that PostgreSQL has begun to refuse since the last call.
+	NewlyRefused() []event.Refusal
+}
+
+// retryRefused tries again to mark refused events. If events are newly refused, or none is refused any more, it logs this and requests a
+// new report.
+func (r *Relay) retryRefused(ctx context.Context) {
+	published, err := r.table.Refusals.MarkRefused(ctx)
 	r.opts.Metrics.Published.Add(float64(published))
-	refused, allRefusedErr := r.maintenance.CountRefused()
+	refused, allRefusedErr := r.table.Refusals.CountRefused()
 	if err = cmp.Or(err, allRefusedErr); ctx.Err() != nil {
-		return false
+		return
 	}
 	const operation = "changing events"
 	if err != nil {
@@ -32,19 +41,21 @@ func (r *Relay) retryRefused(ctx context.Context) (reportNeeded bool) {
 	if refused > 0 {
 		r.requestPoll() // the next poll tries again to claim events that were refused
 	}
-	added := r.maintenance.NewlyRefused()
+	added := r.table.Refusals.NewlyRefused()
 	for _, e := range added {
-		r.eventLog.countEvents(slog.LevelWarn, "the database refuses an event: it is retried until the cause is fixed, and does not delay other events",
+		r.eventLog.CountEvents(slog.LevelWarn, "the database refuses an event: it is retried until the cause is fixed, and does not delay other events",
 			e.Operation+e.Code, 1, "event_id", e.ID, "while", e.Operation, "error", e.Error)
 	}
-	r.eventLog.flush(reminderInterval)
-	r.wereRefused = r.wereRefused || len(added) > 0
+	r.eventLog.Flush()
+	if len(added) > 0 {
+		r.wereRefused = true
+		r.requestReport()
+	}
 	if r.wereRefused && refused == 0 {
 		r.opts.Logger.Info("the database refuses no event any more")
 		r.wereRefused = false
-		return true
+		r.requestReport()
 	}
-	return len(added) > 0
 }
 
 // excludeUnmarked handles the events in unmarked, whose outcome Mark could not write. It sets their status in marks to PUBLISHING,

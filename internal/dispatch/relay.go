@@ -1,14 +1,13 @@
 // Package dispatch contains the dispatcher, which moves events from the outbox table to RabbitMQ. The package decides when to poll the table,
 // how many events may be in flight, what each outcome means for an event, and how to shut down. It contains neither SQL nor AMQP: it
-// reaches PostgreSQL through the interfaces Outbox, Maintenance and Listener, and RabbitMQ through the interface Broker.
+// reaches PostgreSQL through Table and the interface Listener, and RabbitMQ through the interface Broker.
 //
 // Run starts these goroutines, and runs mark itself. The first three end in the order of this list:
 //
 //	dispatch      claims events and publishes them
 //	awaitConfirms waits for the outcomes of a batch; there is a goroutine for each batch
-//	mark        writes the outcomes of one or more batches to the table, in one statement
-//	maintain      takes over events of dead relays, deletes old events and saves reports
-//	keepLeases    renews the leases of events in flight; slow maintenance must not delay this
+//	mark          writes the outcomes of one or more batches to the table, in one statement
+//	periodic.Run  has a goroutine for each periodic job (jobs.go)
 //	retryWaiting  makes events due as soon as their queue accepts messages again
 //	releaseHeld   makes events due as soon as the earlier events with the same ordering key are finished
 //
@@ -18,7 +17,7 @@
 // Terms:
 //
 //	batch    events that were claimed together, and are published and marked together
-//	mark   to write the outcomes of events to the table
+//	mark     to write the outcomes of events to the table
 //	sleep    to wait until a writer notifies the relay or the scan interval is over; writers do not notify a relay that is awake
 //	doorbell the notification with which a writer wakes a sleeping relay (docs/design.md)
 //	frontier the sequence number up to which the relay has polled the table (docs/design.md)
@@ -35,19 +34,20 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/stats"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// Outbox is the table of events. Only the dispatch goroutine calls the methods that claim events.
+// Outbox claims and marks events. Only the dispatch goroutine calls the methods that claim events.
 type Outbox interface {
 	// ClaimNotified claims the first new events after a notification, with a quicker statement than ClaimFresh.
 	ClaimNotified(ctx context.Context, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
 	// ClaimFresh claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
 	// searched, or at the lowest sequence number if fromStart is true.
 	ClaimFresh(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
-	// ClaimDue claims retries and scheduled events that are due. A suspect is an event that may have crashed the relays that claimed it
-	// before. If suspects is true, ClaimDue claims a single suspect; otherwise it claims no suspects.
+	// ClaimDue claims retries and scheduled events that are due: a single suspect if suspects is true, and otherwise no suspects.
 	ClaimDue(ctx context.Context, suspects bool, limit scanner.Limit) (scanner.Claim, scanner.DueState, error)
 
 	// Mark writes the outcomes of events to the table. unmarked contains the ids of events whose outcome was not written, each with the
@@ -58,32 +58,17 @@ type Outbox interface {
 	RetryWaiting(ctx context.Context, filter event.WaitingFilter, maxDelay time.Duration) (int, error)
 }
 
-// Maintenance contains the operations on the table that the relay runs at regular intervals, besides claiming and marking events.
-type Maintenance interface {
-	// ExpireLeases takes over the events whose lease has expired because their relay has died, and returns them.
-	ExpireLeases(ctx context.Context) ([]scanner.ExpiredEvent, error)
-	// RenewLeases renews the leases of the given events, which this relay has claimed.
-	RenewLeases(ctx context.Context, events []scanner.ClaimedEvent) error
-	// Prune deletes the old events in the next part of the table. wait is the time to wait before the next call.
-	Prune(ctx context.Context) (pruned scanner.PruneResult, wait time.Duration, err error)
-	// Release makes events with these ordering keys due if they had to wait for an earlier event that is finished now. It returns their
-	// number.
-	Release(ctx context.Context, orderingKeys []string) (released int, err error)
-	// FindReleasable returns the ordering keys of events that still wait although the earlier events are finished. Release makes these events
-	// due.
-	FindReleasable(ctx context.Context) (orderingKeys []string, err error)
+// Table contains the operations on the outbox table, grouped by the part of the relay that uses them. A scanner.Scanner provides them all.
+type Table struct {
+	Outbox   Outbox
+	Leases   Leases
+	Held     HeldEvents
+	Refusals Refusals
+
+	// Prune deletes some old events. wait is the time to wait before the next call.
+	Prune func(ctx context.Context) (pruned scanner.PruneResult, wait time.Duration, err error)
 	// SaveReport saves the relay's report about itself, which `outbox-relay status` prints.
-	SaveReport(ctx context.Context, report event.Report) error
-
-	// The remaining methods are about refused events. An event is refused if PostgreSQL returns an error for its row, although the same
-	// statement works for other rows, for example because a trigger forbids the change or a value is damaged.
-
-	// MarkRefused tries again to write the outcomes of refused events, and returns the number of those that became PUBLISHED.
-	MarkRefused(ctx context.Context) (published int, err error)
-	// CountRefused returns the number of refused events, and an error if PostgreSQL refuses every event.
-	CountRefused() (events int, allRefusedErr error)
-	// NewlyRefused returns the events that PostgreSQL has begun to refuse since the last call.
-	NewlyRefused() []event.Refusal
+	SaveReport func(ctx context.Context, report event.Report) error
 }
 
 // Await waits until RabbitMQ has answered for all events of one call of Publish, and returns their outcomes in the same order. If ctx is
@@ -138,40 +123,37 @@ type Options struct {
 
 // Relay moves events from the table to RabbitMQ. Run may be called once.
 type Relay struct {
-	opts        Options
-	outbox      Outbox
-	maintenance Maintenance
-	broker      Broker
-	listener    Listener
+	opts     Options
+	table    Table
+	broker   Broker
+	listener Listener
 
 	window   *window
 	takeover takeoverGuard
-	outage   outageLog // logs outages of the database
-	eventLog limitedLog
+	outage   databaseOutage
+	eventLog throttle.Summary
 	stats    *stats.Stats
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
 	scanInterval atomic.Int64  // in nanoseconds
 	pollNow      chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
+	reportNow    chan struct{} // makes the relay save a report at once
 
-	expiryFailures repeatedFailure // counts failures to take over events whose lease has expired
-
-	// Only the maintenance goroutine uses these.
-	wereRefused          bool      // whether the relay has logged refused events; if so, it also logs when there are none any more
-	reportFailed         bool      // whether the last report could not be saved
-	pruneRefusalLoggedAt time.Time // when the relay last logged that PostgreSQL refuses to delete some events
+	expiryFailed atomic.Bool // whether the last attempt to take over events has failed
+	expiryLog    throttle.Throttle
+	wereRefused  bool // whether retryRefused has logged refused events; if so, it also logs when there are none any more
 }
 
 // New returns a Relay without starting it. If listener is nil, only polling finds events.
-func New(opts Options, outbox Outbox, maintenance Maintenance, broker Broker, listener Listener) *Relay {
+func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 	if listener == nil {
 		listener = noListener{}
 	}
 	r := &Relay{
-		opts: opts, outbox: outbox, maintenance: maintenance, broker: broker, listener: listener,
+		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), takeover: takeoverGuard{lease: opts.Lease},
-		outage: outageLog{log: opts.Logger}, eventLog: limitedLog{log: opts.Logger}, stats: stats.New(),
-		pollNow: make(chan struct{}, 1), finished: newFinishedKeys(),
+		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
+		pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))
 	return r
@@ -202,18 +184,18 @@ func (r *Relay) Run(ctx context.Context) (unmarked int) {
 	defer cancel()
 
 	dispatcher := newDispatcher(r)
-	maintenanceCtx, stopMaintenance := context.WithCancel(markCtx)
-	var maintenance sync.WaitGroup
-	maintenance.Go(func() { r.maintain(ctx) })
-	maintenance.Go(func() { r.keepLeases(maintenanceCtx) })
-	maintenance.Go(func() { r.retryWaiting(maintenanceCtx) })
-	maintenance.Go(func() { r.releaseHeld(maintenanceCtx) })
-	go dispatcher.dispatch(ctx, confirmCtx)
+	inFlightCtx, allMarked := context.WithCancel(markCtx)
+	var goroutines sync.WaitGroup
+	goroutines.Go(func() { periodic.Run(ctx, r.jobs()...) })
+	goroutines.Go(func() { periodic.Run(inFlightCtx, r.renewJob()) })
+	goroutines.Go(func() { r.retryWaiting(inFlightCtx) })
+	goroutines.Go(func() { r.releaseHeld(inFlightCtx) })
+	goroutines.Go(func() { dispatcher.dispatch(ctx, confirmCtx) })
 	unmarked = r.mark(markCtx, dispatcher.confirmed) // until dispatch closes this channel
-	stopMaintenance()
-	maintenance.Wait()
+	allMarked()
+	goroutines.Wait()
 	r.releaseForOthers(markCtx)
-	r.eventLog.flush(0)
+	r.eventLog.FlushAll()
 	return unmarked
 }
 

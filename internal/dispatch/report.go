@@ -5,27 +5,44 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
-// reportInterval is how often the relay saves a report about itself to the database, for `outbox-relay status`.
-const reportInterval = time.Minute
+const (
+	// reportInterval is how often the relay saves a report about itself to the database, for `outbox-relay status`.
+	reportInterval = time.Minute
+	// reportTimeout is the timeout for saving a report to the database. If the statement takes longer, the connection is probably lost.
+	reportTimeout = 15 * time.Second
+)
 
-// saveReport saves the relay's report about itself to the database. It returns the time until the next report is due. That is a minute, but
-// only a few seconds just after the relay has started, because people run `outbox-relay status` then.
-func (r *Relay) saveReport(ctx context.Context) (next time.Duration) {
-	report := r.Report()
-	next = min(max(time.Duration(report.PeriodSeconds*float64(time.Second)), time.Second), reportInterval)
-	if r.outage.err() != nil {
-		return next
+// reportJob returns the job that saves the relay's report about itself to the database. It runs once a minute, but every few seconds just
+// after the relay has started, because people run `outbox-relay status` then.
+func (r *Relay) reportJob() periodic.Job {
+	failureLog := throttle.Throttle{Interval: throttle.Once}
+	return periodic.Job{Delay: time.Second, Wake: r.reportNow, Run: func(ctx context.Context) time.Duration {
+		report := r.Report()
+		wait := min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
+		if r.outage.err() != nil {
+			return wait
+		}
+		saveCtx, cancel := context.WithTimeout(ctx, reportTimeout)
+		defer cancel()
+		if err := r.table.SaveReport(saveCtx, report); err == nil {
+			failureLog.Reset()
+		} else if ctx.Err() == nil && failureLog.Allow() {
+			r.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
+		}
+		return wait
+	}}
+}
+
+// requestReport makes the relay save a report at once. It does not block.
+func (r *Relay) requestReport() {
+	select {
+	case r.reportNow <- struct{}{}:
+	default:
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	err := r.maintenance.SaveReport(ctx, report)
-	if err != nil && !r.reportFailed {
-		r.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
-	}
-	r.reportFailed = err != nil
-	return next
 }
 
 // Report returns a report about the last 24 hours. It contains the number of published events for each reason to poll the table and for

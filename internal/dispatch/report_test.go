@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,14 +16,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// failingReports is a Maintenance whose method SaveReport returns err.
-type failingReports struct {
-	*fakes
-	err error
-}
-
-func (m failingReports) SaveReport(context.Context, event.Report) error { return m.err }
-
 func TestMissedNotificationsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -32,14 +23,16 @@ func TestMissedNotificationsAreReported(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Second, Lease: time.Minute, Policy: Policy{ContinueAfterDead: true},
 			Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry()),
-		}, f, failingReports{f, errors.New("no such table")}, f, &fakeListener{})
+		}, f.table(), f, &fakeListener{})
+		r.table.SaveReport = func(context.Context, event.Report) error { return errors.New("no such table") }
+		reportJob := r.reportJob()
 		publish := func(reason Reason, n int) {
 			r.stats.AddPublished(string(reason), reason == ReasonNotify, make([]time.Duration, n))
 		}
 		for range 60 { // an hour, minute by minute
 			publish(ReasonNotify, 10)
 			time.Sleep(time.Minute)
-			r.saveReport(t.Context())
+			reportJob.Run(t.Context())
 		}
 		d := newDispatcher(r)
 		for range 600 { // ten minutes without the trigger
@@ -47,7 +40,7 @@ func TestMissedNotificationsAreReported(t *testing.T) {
 			d.reportMissed(1)
 			time.Sleep(time.Second)
 		}
-		r.saveReport(t.Context())
+		reportJob.Run(t.Context())
 		for message, times := range map[string]int{"events without a notification": 10, "report not saved": 1} {
 			if n := strings.Count(log.String(), message); n != times {
 				t.Errorf("%s: %d times, want %d, in\n%s", message, n, times, log.String())
@@ -62,42 +55,6 @@ func TestMissedNotificationsAreReported(t *testing.T) {
 		publish(ReasonNotify, 1) // the trigger works again
 		if report := r.Report(); report.MissedNotifications != 600 || report.NotificationsFail || report.AfterDead != "continue" {
 			t.Errorf("after a notification has come: %+v", report)
-		}
-	})
-}
-
-// Many events with the same cause have one line at once, and then one line a minute with their number.
-func TestLimitedLogCountsEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		r := limitedLog{log: slog.New(slog.NewTextHandler(&log, nil))}
-		for second := range 150 {
-			for event := range 10 {
-				r.countEvents(slog.LevelWarn, "failed", "no queue", 1, "event_id", 10*second+event)
-			}
-			r.flush(time.Minute)
-			time.Sleep(time.Second)
-		}
-		r.countEvents(slog.LevelWarn, "failed", "too large", 1, "event_id", "another")
-		r.flush(time.Minute)
-		for range 5 {
-			time.Sleep(time.Minute)
-			r.flush(time.Minute)
-		}
-		var lines []string
-		for line := range strings.Lines(log.String()) {
-			_, line, _ = strings.Cut(strings.TrimSpace(line), "msg=")
-			lines = append(lines, line)
-		}
-		want := []string{
-			"failed events=10 event_id=9", "failed events=600 event_id=609", "failed events=600 event_id=1209",
-			"failed events=1 event_id=another", "failed events=290 event_id=1499 ago=1m1s", // the latest of them was a minute ago
-		}
-		if !slices.Equal(lines, want) {
-			t.Errorf("got  %q\nwant %q", lines, want)
-		}
-		if len(r.causes) != 0 {
-			t.Errorf("%d causes are left", len(r.causes))
 		}
 	})
 }
@@ -120,7 +77,7 @@ func TestPollsMoreOftenWhileTheListenerIsDown(t *testing.T) {
 			r := New(Options{
 				ScanInterval: c.interval, BatchSize: 10, Lease: time.Minute, Grace: time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
 				Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry()),
-			}, f, f, f, listener)
+			}, f.table(), f, listener)
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan int, 1)
 			go func() { ended <- r.Run(ctx) }()
@@ -169,7 +126,7 @@ func TestScanIntervalChangesWhileTheRelaySleeps(t *testing.T) {
 		r := New(Options{
 			ScanInterval: 24 * time.Hour, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
 			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
-		}, f, f, f, nil)
+		}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
 		go func() { ended <- r.Run(ctx) }()
@@ -197,7 +154,7 @@ func TestReasonIsThatOfTheLatestPoll(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
 			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
-		}, f, f, f, nil) // --wake=none
+		}, f.table(), f, nil) // --wake=none
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
 		go func() { ended <- r.Run(ctx) }()

@@ -14,10 +14,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// fakes implements Outbox, Maintenance and Broker. Tests can make it fail at any moment, which real servers can't.
+// fakes implements the parts of Table, and Broker. Tests can make it fail at any moment, which real servers can't.
 type fakes struct {
 	mu      sync.Mutex
 	pending []event.Event
@@ -43,6 +44,10 @@ type fakes struct {
 	expireErr       error
 	takeovers       int // calls of ExpireLeases
 	released        []string
+}
+
+func (f *fakes) table() Table {
+	return Table{Outbox: f, Leases: f, Held: f, Refusals: f, Prune: f.Prune, SaveReport: f.SaveReport}
 }
 
 func (f *fakes) locked(do func()) {
@@ -187,7 +192,7 @@ func run(t *testing.T, f *fakes) (stop func() (took time.Duration, unmarked int)
 		ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy,
 		MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 		Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
-	}, f, f, f, nil)
+	}, f.table(), f, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	returned := make(chan int, 1)
 	go func() { returned <- r.Run(ctx) }()
@@ -230,10 +235,10 @@ func TestLeaseIsLostOnlyAfterItHasEnded(t *testing.T) {
 			r := New(Options{
 				Lease: time.Minute, Policy: policy, Metrics: NewMetrics(prometheus.NewRegistry()),
 				Logger: slog.New(slog.NewTextHandler(&log, nil)),
-			}, f, f, f, nil)
+			}, f.table(), f, nil)
 			ctx, cancel := context.WithCancel(t.Context())
-			go r.maintain(ctx)
-			go r.keepLeases(ctx)
+			go periodic.Run(ctx, r.jobs()...)
+			go periodic.Run(ctx, r.renewJob())
 			time.AfterFunc(away, func() { f.locked(func() { f.markErr = nil }) })
 			sent := batchOf(1)
 			sent.reason, sent.outcomes = ReasonStart, []event.Outcome{{Verdict: event.Acked}}
@@ -281,7 +286,7 @@ func TestClaimTimeoutDependsOnTheLease(t *testing.T) {
 	for lease, want := range map[time.Duration]time.Duration{time.Minute: 15 * time.Second, 20 * time.Minute: 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakes{frozen: true}
-			r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry())}, f, f, f, nil)
+			r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry())}, f.table(), f, nil)
 			began := time.Now()
 			_, _, err := newDispatcher(r).claimNew(t.Context(), wakeUp{}, false, scanner.Limit{})
 			if took := time.Since(began); took != want || err == nil || !strings.Contains(err.Error(), "--lease") {

@@ -18,7 +18,7 @@ func tracedRelay(trace func(event.Attempt) string) *Relay {
 	f := &fakes{ready: opened()}
 	return New(Options{
 		Policy: policy, MaxInFlight: 1, Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()), Trace: trace,
-	}, f, f, f, nil)
+	}, f.table(), f, nil)
 }
 
 // confirmedBatch returns a batch of events that were confirmed 20 ms after their creation, and their marks.

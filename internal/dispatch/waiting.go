@@ -36,7 +36,7 @@ func (r *Relay) makeDue(ctx context.Context, filter event.WaitingFilter) {
 			filter.Limit = retryWaitingSize
 		}
 		statementCtx, cancel := context.WithTimeout(ctx, retryWaitingTimeout)
-		n, err := r.outbox.RetryWaiting(statementCtx, filter, r.opts.Policy.BackoffMax)
+		n, err := r.table.Outbox.RetryWaiting(statementCtx, filter, r.opts.Policy.BackoffMax)
 		cancel()
 		if err != nil {
 			r.opts.Logger.Debug("waiting events not made due", "error", err)

@@ -36,7 +36,7 @@ func TestHowASleepEnds(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Minute, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
-		}, f, f, f, listener)
+		}, f.table(), f, listener)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
 		go func() { ended <- r.Run(ctx) }()

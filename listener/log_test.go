@@ -13,13 +13,13 @@ import (
 func TestOutageIsToldOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		o := outageLog{log: slog.New(slog.NewTextHandler(&log, nil))}
-		o.recordConnected()
+		l := New(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		l.logConnected()
 		for range 600 {
-			o.recordFailure(errors.New("refused"))
+			l.logFailed(errors.New("refused"))
 			time.Sleep(time.Second)
 		}
-		o.recordConnected()
+		l.logConnected()
 		for message, times := range map[string]int{
 			`msg="listener is connected"`: 1, `msg="listener is down: events wait for the fallback scan"`: 1,
 			`msg="listener is still down"`: 9, `msg="listener is back" down_for=10m0s`: 1,

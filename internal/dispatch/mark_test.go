@@ -30,7 +30,7 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log bytes.Buffer
-			r := New(Options{Policy: policy, Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry())}, nil, nil, nil, nil)
+			r := New(Options{Policy: policy, Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry())}, Table{}, nil, nil)
 			for range 30 {
 				b := &batch{claim: claimed(10), reason: test.reason, confirmedAt: time.Now(), outcomes: make([]event.Outcome, 10)}
 				var marks []event.Mark
@@ -50,7 +50,7 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 					t.Errorf("%q is not in %s", part, got)
 				}
 			}
-			r.eventLog.flush(0)
+			r.eventLog.FlushAll()
 			if all := log.String(); len(test.want) > 0 && !strings.Contains(all[len(got):], "events=290") {
 				t.Errorf("the others are not counted: %s", all[len(got):])
 			}

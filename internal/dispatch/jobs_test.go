@@ -14,6 +14,7 @@ import (
 	client "github.com/prometheus/client_model/go"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 )
 
 // Slow maintenance must not delay the renewal of leases, because other relays would take over the events.
@@ -37,10 +38,10 @@ func TestNoTakeoverWhileTheDatabaseIsReadOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease = time.Minute
 		f := &fakes{}
-		r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.DiscardHandler)}, f, f, f, nil)
+		r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.DiscardHandler)}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
-		go r.maintain(ctx)
-		go r.keepLeases(ctx)
+		go periodic.Run(ctx, r.jobs()...)
+		go periodic.Run(ctx, r.renewJob())
 		takeovers := func(during time.Duration) (n int) {
 			f.locked(func() { n = f.takeovers })
 			time.Sleep(during)
@@ -72,10 +73,10 @@ func TestFailedTakeoversAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		f := &fakes{expireErr: errors.New("permission denied")}
-		r := New(Options{Lease: time.Minute, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f, f, f, nil)
+		r := New(Options{Lease: time.Minute, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
-		go r.maintain(ctx)
-		go r.keepLeases(ctx)
+		go periodic.Run(ctx, r.jobs()...)
+		go periodic.Run(ctx, r.renewJob())
 		time.Sleep(5 * time.Minute)
 		cancel()
 		synctest.Wait()
@@ -104,7 +105,7 @@ func TestEventWhoseLeaseWasLostIsNotCountedAsPublished(t *testing.T) {
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
-		}, f, f, f, nil)
+		}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go r.Run(ctx)
 		time.Sleep(time.Minute)

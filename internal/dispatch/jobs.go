@@ -1,0 +1,45 @@
+package dispatch
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
+)
+
+// jobs returns the periodic jobs that end as soon as the relay begins to stop. Run adds renewJob, which has to last longer.
+func (r *Relay) jobs() []periodic.Job {
+	return []periodic.Job{
+		periodic.Every(r.renewInterval(), r.expireLeases),
+		periodic.Every(min(r.renewInterval(), maxReleaseInterval), r.findReleasable),
+		periodic.Every(time.Second, r.retryRefused),
+		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
+		r.pruneJob(),
+		r.reportJob(),
+	}
+}
+
+// pruneJob returns the job that deletes old events.
+func (r *Relay) pruneJob() periodic.Job {
+	refusalLog := throttle.Throttle{Interval: time.Hour}
+	return periodic.Job{Delay: time.Second, Run: func(ctx context.Context) time.Duration {
+		pruned, wait, err := r.table.Prune(ctx)
+		if err != nil && ctx.Err() == nil {
+			level := slog.LevelWarn
+			if r.outage.err() != nil { // the cause is already in the log
+				level = slog.LevelDebug
+			}
+			r.opts.Logger.Log(ctx, level, "published events not pruned", "error", err)
+		}
+		if pruned.Deleted > 0 {
+			r.opts.Logger.Debug("pruned", "events", pruned.Deleted)
+		}
+		if pruned.Refused > 0 && refusalLog.Allow() {
+			r.opts.Logger.Warn("the database refuses to delete events that are older than the retention: the others were pruned",
+				"event_id", pruned.RefusedID, "error", pruned.RefusalError, "events", pruned.Refused)
+		}
+		return wait
+	}}
+}

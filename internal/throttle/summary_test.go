@@ -1,0 +1,47 @@
+package throttle
+
+import (
+	"bytes"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Many events with the same cause have one line at once, and then one line a minute with their number.
+func TestSummaryCountsEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		r := Summary{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		for second := range 150 {
+			for event := range 10 {
+				r.CountEvents(slog.LevelWarn, "failed", "no queue", 1, "event_id", 10*second+event)
+			}
+			r.Flush()
+			time.Sleep(time.Second)
+		}
+		r.CountEvents(slog.LevelWarn, "failed", "too large", 1, "event_id", "another")
+		r.Flush()
+		for range 5 {
+			time.Sleep(time.Minute)
+			r.Flush()
+		}
+		var lines []string
+		for line := range strings.Lines(log.String()) {
+			_, line, _ = strings.Cut(strings.TrimSpace(line), "msg=")
+			lines = append(lines, line)
+		}
+		want := []string{
+			"failed events=10 event_id=9", "failed events=600 event_id=609", "failed events=600 event_id=1209",
+			"failed events=1 event_id=another", "failed events=290 event_id=1499 ago=1m1s", // the latest of them was a minute ago
+		}
+		if !slices.Equal(lines, want) {
+			t.Errorf("got  %q\nwant %q", lines, want)
+		}
+		if len(r.causes) != 0 {
+			t.Errorf("%d causes are left", len(r.causes))
+		}
+	})
+}

@@ -1,0 +1,28 @@
+package listener
+
+import (
+	"time"
+)
+
+// logFailed logs that the connection was lost, or that an attempt to connect failed. During an outage it logs one line a minute. The caller
+// holds l.mu.
+func (l *Listener) logFailed(err error) {
+	downFor, wasDown := l.outage.Age()
+	switch {
+	case !l.outage.Allow():
+	case wasDown:
+		l.opts.Logger.Warn("listener is still down", "error", err, "down_for", downFor.Round(time.Second))
+	default:
+		l.opts.Logger.Warn("listener is down: events wait for the fallback scan", "error", err)
+	}
+}
+
+// logConnected logs that there is a connection again, or for the first time. The caller holds l.mu.
+func (l *Listener) logConnected() {
+	if downFor, wasDown := l.outage.Reset(); wasDown {
+		l.opts.Logger.Info("listener is back", "down_for", downFor.Round(time.Millisecond))
+	} else if !l.wasConnected {
+		l.opts.Logger.Info("listener is connected")
+	}
+	l.wasConnected = true
+}
