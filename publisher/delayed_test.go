@@ -27,17 +27,21 @@ const delayingExchange = `
 	{module, Module} = code:load_binary(Module, "none", Binary),
 	ok = rabbit_registry:register(exchange, <<"x-delayed-message">>, Module).`
 
-// An exchange that delays messages returns each message that it keeps. These messages must count as published. With other exchanges the
-// header x-delay changes nothing.
+// An exchange that delays messages returns each message that it keeps. These messages must count as published if the user has named the
+// exchange. With other exchanges the header x-delay changes nothing.
 func TestDelayedMessageIsNoFailure(t *testing.T) { // not parallel, because the exchange type is registered for the whole broker
 	stacktest.Rabbitmqctl(t, "eval", delayingExchange)
 	t.Cleanup(func() {
 		stacktest.Rabbitmqctl(t, "eval", `rabbit_registry:unregister(exchange, <<"x-delayed-message">>).`)
 	})
 	url := stacktest.NewVhost(t)
-	b, ch := start(t, options(url)), openChannel(t, url)
-	if err := ch.ExchangeDeclare("later", delayedExchangeType, true, false, false, false, amqp.Table{"x-delayed-type": "topic"}); err != nil {
-		t.Fatal(err)
+	o := options(url)
+	o.DelayedExchanges = []string{"later"}
+	b, ch := start(t, o), openChannel(t, url)
+	for _, name := range []string{"later", "not named"} {
+		if err := ch.ExchangeDeclare(name, "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "topic"}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for _, test := range []struct{ headers, inDelaying, inOrdinary string }{
 		{`{"x-delay": 5000}`, "1 acked", "1 returned"},
@@ -51,6 +55,8 @@ func TestDelayedMessageIsNoFailure(t *testing.T) { // not parallel, because the 
 		b.want(b.publish(e), test.inOrdinary)
 		e.Exchange = ptr("later")
 		b.want(b.publish(e), test.inDelaying)
+		e.Exchange = ptr("not named")
+		b.want(b.publish(e), "1 returned")
 		e.Exchange = ptr("") // the default exchange, which never delays
 		b.want(b.publish(e), "1 returned")
 	}

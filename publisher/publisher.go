@@ -3,7 +3,7 @@
 //
 // Contract:
 //
-//   - Acked means that RabbitMQ confirmed the message and routed it to at least one queue.
+//   - Acked means that RabbitMQ confirmed the message and routed it to at least one queue, or that a delayed exchange keeps it.
 //   - Returned, ClosedChannel and Unsendable mean that the event or its destination is the cause of the failure. A lost connection, an
 //     alarm, a missing configured exchange or a slow RabbitMQ leads to Unsent or Unknown, and a queue that rejects messages leads to
 //     Nacked.
@@ -49,6 +49,9 @@ type Options struct {
 	// ExchangeType is the type, such as topic, with which the relay declares Exchange as a durable exchange. If ExchangeType is empty, the
 	// relay does not declare the exchange, so it must exist.
 	ExchangeType string
+	// DelayedExchanges names the exchanges of the type x-delayed-message, which a plugin adds. They return each message that they keep for
+	// later. So a message with the header x-delay that one of them returns is Acked.
+	DelayedExchanges []string
 	// RoutingKey is the template of the routing key for events that have none of their own. It can use .EventType, .AggregateType,
 	// .AggregateID, .ID and .Sequence, for example "{{.AggregateType}}.{{.EventType}}". "" means "{{.EventType}}".
 	RoutingKey     string
@@ -76,9 +79,6 @@ type Publisher struct {
 	findFaultyEventMu  sync.Mutex // held by findFaultyEvent, so that it opens only one additional connection at a time
 	connectionLimitLog throttle.Throttle
 
-	delayedChecksMu sync.Mutex
-	delayedChecks   map[string]delayedCheck // for each exchange, by name, whether it delays messages
-
 	mu    sync.Mutex
 	state State
 	ready chan struct{} // closed while events can be published
@@ -103,7 +103,7 @@ type Await = func(ctx context.Context) []event.Outcome
 func New(o Options) (*Publisher, error) {
 	p := &Publisher{
 		opts: o, state: State{Reason: "not connected yet"}, ready: make(chan struct{}), breakers: newBreakers(o.Logger),
-		queueRejected: make(chan struct{}, 1), delayedChecks: map[string]delayedCheck{},
+		queueRejected: make(chan struct{}, 1),
 	}
 	endpoints, err := o.readEndpoints()
 	for i, ep := range endpoints {
@@ -178,7 +178,7 @@ func (p *Publisher) await(ctx context.Context, b *batch) []event.Outcome {
 			b.outcomes[i] = unknownOutcome(cause)
 		}
 	}
-	p.acceptDelayedMessages(ctx, b)
+	p.acceptDelayedMessages(b)
 	if p.breakers.recordOutcomes(b.builder, b.events, b.outcomes) && b.session == p.session.Load() {
 		select {
 		case p.queueRejected <- struct{}{}:

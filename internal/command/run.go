@@ -79,7 +79,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	defer sc.Close()
 	pub, err := publisher.New(publisher.Options{
 		URLs: c.ReadAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile,
-		Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey,
+		Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey, DelayedExchanges: c.DelayedExchanges,
 		ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: c.maxInFlight(), Instance: "outbox-relay " + instance,
 		Logger: componentLogger(log, "publisher"),
 	})

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template"
@@ -55,6 +56,9 @@ func (b *Broker) AfterApply(l *Loader) error {
 	}
 	if b.Exchange == "" && b.ExchangeType != "" {
 		l.AddProblem("exchange-type", b.ExchangeType, "must be empty when --exchange is: AMQP's default exchange can't be declared")
+	}
+	if slices.Contains(b.DelayedExchanges, "") {
+		l.AddProblem("delayed-exchanges", b.DelayedExchanges, "must not contain an empty name")
 	}
 	l.checkRoutingKey(b.RoutingKey)
 	l.CheckOneOf("unroutable", b.Unroutable, "retry", "dead", "accept")

@@ -56,6 +56,7 @@ func TestNamesAndDefaults(t *testing.T) {
 		{"exchange-type", "OUTBOX_EXCHANGE_TYPE", "topic"},
 		{"routing-key", "OUTBOX_ROUTING_KEY", "{{.EventType}}"},
 		{"unroutable", "OUTBOX_UNROUTABLE", "retry"},
+		{"delayed-exchanges", "OUTBOX_DELAYED_EXCHANGES", ""},
 		{"listen-url", "OUTBOX_LISTEN_URL", ""},
 		{"listen-url-file", "OUTBOX_LISTEN_URL_FILE", ""},
 		{"wake", "OUTBOX_WAKE", "notify"},
@@ -88,6 +89,14 @@ func TestNamesAndDefaults(t *testing.T) {
 	}
 	if _, err := parse(t, nil); err != nil {
 		t.Errorf("the defaults are wrong: %v", err)
+	}
+}
+
+func TestDelayedExchangesAreAList(t *testing.T) {
+	for _, arg := range []string{"--delayed-exchanges=a, b,", "--config=" + writeFile(t, "delayed-exchanges: [a, b]")} {
+		if s, err := parse(t, nil, arg); err != nil || !slices.Equal(s.DelayedExchanges, []string{"a", "b"}) {
+			t.Errorf("%s: %q, %v", arg, s.DelayedExchanges, err)
+		}
 	}
 }
 

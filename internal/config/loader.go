@@ -57,7 +57,8 @@ func (l *Loader) Parser(cli any, options ...kong.Option) (*kong.Kong, error) {
 		kong.KindMapper(reflect.Int, newMapper(l, strconv.Atoi, "write a whole number, such as 20")),
 		kong.KindMapper(reflect.Bool, boolMapper{newMapper(l, strconv.ParseBool, "write true or false")}),
 		kong.KindMapper(reflect.String, newMapper(l, func(text string) (string, error) { return text, nil }, "")),
-		kong.NamedMapper("urls", kong.MapperFunc(decodeURLs)),
+		kong.NamedMapper("urls", listMapper(splitURLs)),
+		kong.NamedMapper("names", listMapper(splitNames)),
 		kong.ValueFormatter(helpText),
 	}, options...)
 	parser, err := kong.New(cli, options...)
@@ -175,18 +176,31 @@ func (m boolMapper) Decode(ctx *kong.DecodeContext, target reflect.Value) error 
 // IsBool implements [kong.BoolMapper], so that kong does not require a value.
 func (boolMapper) IsBool() bool { return true }
 
-// decodeURLs appends the URLs of a flag to target. The value is a list from the config file, or text with URLs separated by commas.
-func decodeURLs(ctx *kong.DecodeContext, target reflect.Value) error {
-	token, err := ctx.Scan.PopValue(ctx.Value.Name)
-	if err != nil {
-		return err
+// listMapper returns a kong mapper that appends the items of a flag to a slice. The value is a list from the config file, or text that
+// split divides into items.
+func listMapper(split func(string) []string) kong.MapperFunc {
+	return func(ctx *kong.DecodeContext, target reflect.Value) error {
+		token, err := ctx.Scan.PopValue(ctx.Value.Name)
+		if err != nil {
+			return err
+		}
+		items, ok := token.Value.([]string)
+		if !ok {
+			items = split(token.String())
+		}
+		target.Set(reflect.AppendSlice(target, reflect.ValueOf(items)))
+		return nil
 	}
-	urls, ok := token.Value.([]string)
-	if !ok {
-		urls = splitURLs(token.String())
+}
+
+// splitNames returns the names in a text that separates them by commas.
+func splitNames(text string) (names []string) {
+	for name := range strings.SplitSeq(text, ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			names = append(names, name)
+		}
 	}
-	target.Set(reflect.AppendSlice(target, reflect.ValueOf(urls)))
-	return nil
+	return names
 }
 
 // helpText returns the help text of a flag or argument, followed by its default and its environment variable.

@@ -11,7 +11,9 @@
 // [Loader] creates the parser that fills them.
 package config
 
-import "time"
+import (
+	"time"
+)
 
 // Settings contains all settings. `outbox-relay run` uses all of them, other commands only some. They can share a config file nevertheless.
 type Settings struct {
@@ -51,6 +53,8 @@ type Broker struct {
 	ExchangeType string   `name:"exchange-type" env:"OUTBOX_EXCHANGE_TYPE" default:"topic" placeholder:"TYPE" help:"Type of the exchange: direct, topic, fanout, headers, or x-... of a plugin. The relay creates the exchange if it is missing, unless the type is empty."`
 	RoutingKey   string   `name:"routing-key" env:"OUTBOX_ROUTING_KEY" default:"{{.EventType}}" placeholder:"TEMPLATE" help:"Go template for the routing key, unless an event has its own. An event has the fields EventType, AggregateType, AggregateID, ID and Sequence."`
 	Unroutable   string   `name:"unroutable" env:"OUTBOX_UNROUTABLE" default:"retry" placeholder:"POLICY" help:"What to do with an event if no queue is bound for it: retry, dead (do not retry), or accept (mark it as PUBLISHED)."`
+
+	DelayedExchanges []string `name:"delayed-exchanges" env:"OUTBOX_DELAYED_EXCHANGES" type:"names" placeholder:"NAME,..." help:"Exchanges of the type x-delayed-message, separated by commas. An event with the header x-delay is PUBLISHED although such an exchange returns it."`
 }
 
 // Relay contains the settings of the relay itself.
