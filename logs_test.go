@@ -22,7 +22,7 @@ var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
 	".", "listener", "scanner", "publisher", "internal/dispatch", "internal/command", "internal/config", "internal/api", "internal/admin",
-	"event", "internal/tracing", "internal/web",
+	"event", "relay", "internal/tracing", "internal/web",
 }
 
 // docs/logs.md has to list every message that these packages log, and no others.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/command"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // The exit codes of the program.
@@ -121,7 +122,7 @@ func printUsageError(stderr io.Writer, parsed *kong.Context, usageErr, settingsE
 		if parsed != nil && parsed.Selected() != nil {
 			command = parsed.Selected().FullPath()
 		}
-		fmt.Fprintf(stderr, "outbox-relay: %s; see %s --help\n", config.Redact(usageErr.Error()), command)
+		fmt.Fprintf(stderr, "outbox-relay: %s; see %s --help\n", connection.Redact(usageErr.Error()), command)
 	}
 	var configErr *config.Error
 	if errors.As(settingsErr, &configErr) {

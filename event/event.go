@@ -127,17 +127,19 @@ type Mark struct {
 	Verdict       Verdict       // saved in the event's timeline if the attempt has failed
 	Code          int           // RabbitMQ's reply code, or 0
 
-	ClaimedAt  time.Time // when the event was claimed, by this process's clock
-	PollReason string    // why the relay polled the table when it found the event, such as notify; saved in the wake column
+	ClaimedAt            time.Time // when the event was claimed, by this process's clock
+	Exchange, RoutingKey string    // where the event was sent
+	PollReason           string    // why the relay polled the table when it found the event, such as notify; saved in the wake column
 }
 
 // Attempt describes one attempt to publish an event, for traces.
 type Attempt struct {
-	Event      *Event
-	PollReason string // why the relay polled the table when it found the event, such as notify
-	Outcome    Outcome
-	Status     Status    // the event's status after the attempt
-	EndedAt    time.Time // when the outcome arrived, by this process's clock
+	Event                *Event
+	Exchange, RoutingKey string // where the event was sent
+	PollReason           string // why the relay polled the table when it found the event, such as notify
+	Outcome              Outcome
+	Status               Status    // the event's status after the attempt
+	EndedAt              time.Time // when the outcome arrived, by this process's clock
 }
 
 // maxSeconds is the maximum number of seconds that ToDuration converts, about 146 years. Much more would not fit into a time.Duration.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -16,10 +17,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/inbox"
-	"github.com/outbox-relay/outbox-relay/internal/command"
-	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/outbox"
+	"github.com/outbox-relay/outbox-relay/relay"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -48,26 +48,29 @@ func openShop() (db *pgxpool.Pool, drop func()) {
 	}
 }
 
-// startRelay runs the command `outbox-relay run` in this process, until stop is called. stop also deletes the exchange.
+// startRelay runs a relay in this process, until stop is called. stop also deletes the exchange.
 func startRelay(databaseURL, exchange string) (stop func()) {
-	var cli command.CLI
-	parser, err := config.NewLoader(os.LookupEnv).Parser(&cli)
+	database, err := pgxpool.ParseConfig(databaseURL)
 	if err != nil {
 		log.Panic(err)
 	}
-	if _, err := parser.Parse([]string{"run", "--database-url=" + databaseURL, "--exchange=" + exchange, "--http-addr=", "--backoff-base=100ms"}); err != nil {
+	r, err := relay.New(relay.Config{
+		Database: database, AMQPURLs: []string{os.Getenv("AMQP_URL")}, Exchange: exchange, BackoffBase: 100 * time.Millisecond,
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
 		log.Panic(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	var relay sync.WaitGroup
-	relay.Go(func() {
-		if err := cli.Run.Run(ctx, &command.Env{LookupEnv: os.LookupEnv, Log: slog.New(slog.DiscardHandler)}); err != nil {
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := r.Run(ctx); err != nil {
 			log.Panic(err)
 		}
 	})
 	return func() {
 		cancel()
-		relay.Wait()
+		running.Wait()
 		conn, err := amqp.Dial(os.Getenv("AMQP_URL"))
 		if err != nil {
 			log.Panic(err)

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"text/template"
@@ -17,6 +18,21 @@ type routingKeyFunc func(*event.Event) (string, error)
 type routingKeyData struct {
 	EventType, AggregateType, AggregateID, ID string
 	Sequence                                  int64
+}
+
+// CheckRoutingKey returns an error if a template for routing keys is wrong. A field that does not exist, as in {{.Typo}}, is noticed only
+// when the template is executed, so CheckRoutingKey executes it for a sample event. It ignores other errors of the execution, because they
+// may not occur for real events.
+func CheckRoutingKey(text string) error {
+	routingKey, err := parseRoutingKey(text)
+	if err != nil {
+		return fmt.Errorf("is not a Go template: %w", err)
+	}
+	_, err = routingKey(&event.Event{Type: "order.created", AggregateType: "order", AggregateID: "42", Sequence: 1})
+	if err != nil && strings.Contains(err.Error(), "can't evaluate field") {
+		return errors.New("an event has only EventType, AggregateType, AggregateID, ID and Sequence")
+	}
+	return nil
 }
 
 // parseRoutingKey parses the template for routing keys, and returns a function that applies it to an event. The default template and fixed

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -61,7 +61,7 @@ func defaults() Options {
 
 func (t *table) scanner(o Options) *Scanner {
 	t.tb.Helper()
-	pool, err := config.ParseDatabaseURL(t.url)
+	pool, err := connection.ParseDatabaseURL(t.url)
 	if err != nil {
 		t.tb.Fatal(err)
 	}

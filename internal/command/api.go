@@ -11,8 +11,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/api"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/web"
+	"github.com/outbox-relay/outbox-relay/relay"
 	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 const (
@@ -26,13 +29,13 @@ const (
 )
 
 // newOperatorHandler returns the handler of the HTTP API and of the operations page. They have their own connection pool, which connects at
-// the first request. relayConfig is the configuration of the relay's pool; newOperatorHandler copies it, and reduces the number of
-// connections. The caller calls closePool when the handler is no longer used.
+// the first request. It is configured like the pool of the relay, but has fewer connections.
+// The caller calls closePool when the handler is no longer used.
 func (c *RunCommand) newOperatorHandler(
-	ctx context.Context, relayConfig *pgxpool.Config, mon *monitor, log *slog.Logger,
+	ctx context.Context, relayConfig *relay.Config, mon *monitor, log *slog.Logger,
 ) (handler http.Handler, closePool func(), err error) {
-	poolConfig := relayConfig.Copy()
-	poolConfig.MaxConns, poolConfig.MinConns, poolConfig.MinIdleConns, poolConfig.MaxConnIdleTime = apiMaxConns, 0, 0, apiPoolIdleTimeout
+	poolConfig := connection.ForRelay(relayConfig.Database, sql.ApplicationName(c.Schema, relayConfig.Instance))
+	poolConfig.MaxConns, poolConfig.MaxConnIdleTime = apiMaxConns, apiPoolIdleTimeout
 	poolConfig.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // no prepared statements, so that a transaction-mode pooler works
 	db, err := pgxpool.NewWithConfig(ctx, poolConfig)
 	if err != nil {
@@ -69,7 +72,7 @@ func (c *RunCommand) newOperatorHandler(
 
 // findOutages describes each connection of the relay that does not work, for the operations page. The endpoint /readyz reports the same.
 func (m *monitor) findOutages() (problems []web.Problem) {
-	r := m.checkReadiness()
+	r := m.relay.Health()
 	if r.Database != "ok" {
 		problems = append(problems, web.Problem{Text: "The relay can't use PostgreSQL, so no events are sent", Remedy: r.Database, IsSevere: true})
 	}

@@ -4,7 +4,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // CLI is the command line of outbox-relay.
@@ -67,9 +67,6 @@ func (o *Output) AfterApply(l *config.Loader) error {
 // isJSON reports whether the output format is JSON.
 func (o *Output) isJSON() bool { return o.Output == "json" }
 
-// connectTimeout is the timeout for connecting to PostgreSQL if the URL does not set connect_timeout.
-const connectTimeout = 10 * time.Second
-
 // singleConnConfig converts the configuration of a pool to that of a single connection. The connection does not prepare statements, so that
 // it also works through a pooler in transaction mode. If err is not nil, it is returned unchanged. So the two results of a function such as
 // [config.Database.PoolConfig] can be passed on without a check.
@@ -79,7 +76,7 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 	}
 	c := poolConfig.ConnConfig
 	if c.ConnectTimeout == 0 {
-		c.ConnectTimeout = connectTimeout
+		c.ConnectTimeout = connection.Timeout
 	}
 	if c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -95,29 +92,9 @@ func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	}
 	conn, err := pgx.ConnectConfig(ctx, c)
 	if err != nil {
-		return nil, explainConnectError(err)
+		return nil, connection.ExplainError(err)
 	}
 	return conn, nil
-}
-
-// explainConnectError adds the user, the database and the names of the settings to a connection error, and for common errors also a remedy.
-func explainConnectError(err error) error {
-	connectErr, ok := errors.AsType[*pgconn.ConnectError](err)
-	if !ok {
-		return err
-	}
-	remedy := ""
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		remedy = map[string]string{
-			"28000": "; correct the user, or allow it to connect: pg_hba.conf, alter role ... login",
-			"28P01": "; correct the user or its password",
-			"3D000": "; correct the database's name, or create it",
-			"42501": "; grant connect on the database to the user",
-			"53300": "; raise the connection limit of the role, the database or the server (max_connections)",
-		}[pgErr.Code]
-	}
-	return fmt.Errorf("connecting to PostgreSQL as user %q, database %q (--database-url, DATABASE_URL or libpq's PG* variables): %w%s",
-		connectErr.Config.User, cmp.Or(connectErr.Config.Database, connectErr.Config.User), config.ShortenConnectError(err), remedy)
 }
 
 // explainMissingPrivilege adds remedy to err if the database role lacks a privilege. It returns other errors unchanged.

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/publisher"
 )
@@ -31,7 +32,7 @@ func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 		Broker: publisher.Options{
 			URLs: c.ReadAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile,
 			Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey,
-			ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: 1, Instance: "outbox-relay doctor " + instanceName(),
+			ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: 1, Instance: "outbox-relay doctor " + connection.InstanceName(false),
 			Logger: slog.New(slog.DiscardHandler),
 		},
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/dispatch"
+	"github.com/outbox-relay/outbox-relay/relay"
 )
 
 // reloader reads the config file again when the relay receives SIGHUP, and applies the settings that can change while the relay runs.
@@ -17,7 +17,7 @@ import (
 type reloader struct {
 	current config.Settings // the settings that the relay uses now
 	env     *Env
-	relay   *dispatch.Relay
+	relay   *relay.Relay
 	log     *slog.Logger
 }
 

@@ -2,18 +2,16 @@ package config
 
 import (
 	"fmt"
-	"io"
 	"math"
 	"net"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"text/template"
 	"time"
 	"unicode/utf8"
 
-	"github.com/google/uuid"
+	"github.com/outbox-relay/outbox-relay/publisher"
 )
 
 // After parsing, kong calls the AfterApply method of each group of settings. These methods check the settings, and add problems to the
@@ -60,27 +58,11 @@ func (b *Broker) AfterApply(l *Loader) error {
 	if slices.Contains(b.DelayedExchanges, "") {
 		l.AddProblem("delayed-exchanges", b.DelayedExchanges, "must not contain an empty name")
 	}
-	l.checkRoutingKey(b.RoutingKey)
+	if err := publisher.CheckRoutingKey(b.RoutingKey); err != nil {
+		l.AddProblem("routing-key", b.RoutingKey, err.Error())
+	}
 	l.CheckOneOf("unroutable", b.Unroutable, "retry", "dead", "accept")
 	return nil
-}
-
-// checkRoutingKey adds a problem if the template for routing keys is wrong. A field that does not exist, as in {{.Typo}}, is noticed only
-// when the template is executed, so checkRoutingKey executes it for a sample event. It ignores other errors of the execution, because they
-// may not occur for real events.
-func (l *Loader) checkRoutingKey(templateText string) {
-	t, err := template.New("routing-key").Parse(templateText)
-	if err != nil {
-		l.AddProblem("routing-key", templateText, fmt.Sprintf("is not a Go template: %v", err))
-		return
-	}
-	err = t.Execute(io.Discard, struct {
-		EventType, AggregateType, AggregateID, ID string
-		Sequence                                  int64
-	}{"order.created", "order", "42", uuid.Nil.String(), 1})
-	if err != nil && strings.Contains(err.Error(), "can't evaluate field") {
-		l.AddProblem("routing-key", templateText, "an event has only EventType, AggregateType, AggregateID, ID and Sequence")
-	}
 }
 
 // AfterApply checks the settings of the relay. It also reads the API tokens that are in files.

@@ -13,6 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
+const percentEncodeHint = "in user and password write @ : / ? # % as %40 %3A %2F %3F %23 %25, and other special characters likewise"
+
 // parse parses settings in the same way as the program, with env instead of the environment of the test.
 func parse(tb testing.TB, env map[string]string, args ...string) (*Settings, error) {
 	tb.Helper()

@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // A URL often contains a password. So users can put it into a file of its own, and set --amqp-url-file instead of --amqp-url. The relay
@@ -43,7 +45,7 @@ func poolConfig(flag, url, file string) (*pgxpool.Config, error) {
 				return nil, fmt.Errorf("%s: %w", origin, err)
 			}
 		}
-		config, err := ParseDatabaseURL(text)
+		config, err := connection.ParseDatabaseURL(text)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", origin, err)
 		}
@@ -65,16 +67,6 @@ func poolConfig(flag, url, file string) (*pgxpool.Config, error) {
 		return nil
 	}
 	return config, nil
-}
-
-// Connect opens a single connection with the configuration of a pool. Like the pool, it first reads the files with the URL and the
-// certificates again, because they may have changed.
-func Connect(ctx context.Context, poolConfig *pgxpool.Config) (*pgx.Conn, error) {
-	connConfig := poolConfig.ConnConfig.Copy()
-	if err := poolConfig.BeforeConnect(ctx, connConfig); err != nil {
-		return nil, err
-	}
-	return pgx.ConnectConfig(ctx, connConfig)
 }
 
 // ReadAMQPURLs returns the URLs of the RabbitMQ nodes. If --amqp-url-file is set, each call reads this file again.

@@ -189,6 +189,9 @@ func listMapper(split func(string) []string) kong.MapperFunc {
 			items = split(token.String())
 		}
 		target.Set(reflect.AppendSlice(target, reflect.ValueOf(items)))
+		if target.Len() == 0 {
+			target.SetZero() // so that an empty value equals none when settings are compared
+		}
 		return nil
 	}
 }

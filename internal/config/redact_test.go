@@ -5,35 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-func TestRedact(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                                 "",
-		"amqp://localhost:5672/":           "amqp://localhost:5672/",
-		"amqp://u:p@h:5672/v":              "amqp://u:***@h:5672/v",
-		"amqp://u:p/a?s@s#w@h":             "amqp://u:***@h",
-		"amqp://u:%zz@h":                   "amqp://u:***@h",
-		"amqp://u:p":                       "amqp://u:***",
-		"amqp://[::1]:5672/v":              "amqp://[::1]:5672/v",
-		"amqp:/u:p@h":                      "amqp:***@h",
-		"u:p@h":                            "u:***@h",
-		"postgres://u@h1:1,h2:2/db?x=y":    "postgres://u@h1:1,h2:2/db?x=y",
-		"postgres://h/db?password=p&x=y":   "postgres://h/db?password=***",
-		"postgres://h/db?pass%77ord=p":     "postgres://h/db?pass%77ord=***",
-		"host=h password=p dbname=d":       "host=h password=***",
-		"host=h Password = 'p q' dbname=d": "host=h Password =***",
-		"host=h sslpassword=p":             "host=h sslpassword=***",
-		"outbox":                           "outbox",
-		`"amqp://u:p"`:                     `"amqp://u:***`,
-		"jdbc:postgresql://u:p@h/d":        "jdbc:postgresql://u:***@h/d",
-		"5s":                               "5s",
-	} {
-		if got := Redact(text); got != want {
-			t.Errorf("%q: got %q, want %q", text, got, want)
-		}
-	}
-}
+	"github.com/outbox-relay/outbox-relay/internal/connection"
+)
 
 const secret = "Tr0ub4dor"
 
@@ -54,7 +28,7 @@ func FuzzPassword(f *testing.F) {
 			t.Skip()
 		}
 		text := before + within + secret + after
-		if got := Redact(text); strings.Contains(got, secret) {
+		if got := connection.Redact(text); strings.Contains(got, secret) {
 			t.Errorf("Redact(%q) = %q", text, got)
 		}
 		env := map[string]string{"DATABASE_URL": text, "OUTBOX_LISTEN_URL": text, "AMQP_URL": text, "OUTBOX_SCHEMA": text}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 const (
@@ -63,7 +63,7 @@ func connect(ctx context.Context, c *pgx.ConnConfig) (*pgx.Conn, error) {
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, c)
 	if err != nil {
-		return nil, fmt.Errorf("connecting to %s: %w", config.Redact(c.Host), config.ShortenConnectError(err))
+		return nil, fmt.Errorf("connecting to %s: %w", connection.Redact(c.Host), connection.ShortenError(err))
 	}
 	return conn, nil
 }

@@ -35,16 +35,12 @@ type Options struct {
 	Endpoint          string // the collector's URL, such as http://localhost:4318; spans are sent to its path /v1/traces
 	Instance, Version string // the name and version of this relay
 	Logger            *slog.Logger
-
-	// Destination returns the exchange and the routing key of an event. It must be safe for concurrent use.
-	Destination func(*event.Event) (exchange, routingKey string)
 }
 
 // Tracer creates spans. One goroutine sends them until Close is called.
 type Tracer struct {
-	provider    *sdktrace.TracerProvider
-	tracer      trace.Tracer
-	destination func(*event.Event) (exchange, routingKey string)
+	provider *sdktrace.TracerProvider
+	tracer   trace.Tracer
 }
 
 // closeTimeout is the maximum time for sending the last spans when the relay stops.
@@ -72,9 +68,8 @@ func New(ctx context.Context, o Options) (*Tracer, error) {
 		sdktrace.WithBatcher(&loggingExporter{SpanExporter: exporter, log: o.Logger}),
 	)
 	return &Tracer{
-		provider:    provider,
-		tracer:      provider.Tracer("github.com/outbox-relay/outbox-relay", trace.WithSchemaURL(semconv.SchemaURL)),
-		destination: o.Destination,
+		provider: provider,
+		tracer:   provider.Tracer("github.com/outbox-relay/outbox-relay", trace.WithSchemaURL(semconv.SchemaURL)),
 	}, nil
 }
 
@@ -92,7 +87,7 @@ func (t *Tracer) RecordAttempt(a event.Attempt) (traceID string) {
 	if !parent.IsValid() || a.Outcome.Verdict == event.Unsent {
 		return ""
 	}
-	exchange, routingKey := t.destination(a.Event)
+	exchange, routingKey := a.Exchange, a.RoutingKey
 	if exchange == "" {
 		exchange = "amq.default"
 	}

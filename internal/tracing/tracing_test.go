@@ -31,8 +31,7 @@ func start(t testing.TB, url string, logs *bytes.Buffer) *tracing.Tracer {
 	t.Helper()
 	tracer, err := tracing.New(t.Context(), tracing.Options{
 		Endpoint: url, Instance: "host/1", Version: "v1",
-		Logger:      slog.New(slog.NewTextHandler(logs, nil)),
-		Destination: func(*event.Event) (string, string) { return "outbox", "key" },
+		Logger: slog.New(slog.NewTextHandler(logs, nil)),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +58,7 @@ func attempt(headers string, verdict event.Verdict, status event.Status) event.A
 			ID: uuid.New(), AggregateType: "order", AggregateID: "42", Type: "order.created", Payload: []byte(`{}`),
 			Headers: []byte(headers), Attempt: 3, ClaimedAt: claimed, LagAtClaim: time.Minute,
 		},
-		PollReason: "notify", Status: status, EndedAt: claimed.Add(time.Second),
+		Exchange: "outbox", RoutingKey: "key", PollReason: "notify", Status: status, EndedAt: claimed.Add(time.Second),
 		Outcome: event.Outcome{Verdict: verdict, Reason: map[bool]string{false: "full queue"}[verdict == event.Acked]},
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/lab/demo/child"
 )
 
@@ -141,7 +141,7 @@ The relay   %[6]s/metrics   /readyz   /healthz
 // redactIfShared masks the password in the URL of a user's server. The passwords of the demo's own servers are not secret.
 func redactIfShared(url string, shared bool) string {
 	if shared {
-		return config.Redact(url)
+		return connection.Redact(url)
 	}
 	return url
 }

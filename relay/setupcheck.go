@@ -1,4 +1,4 @@
-package command
+package relay
 
 import (
 	"context"
@@ -36,7 +36,7 @@ type setupCheck struct {
 
 func newSetupCheck(sc *scanner.Scanner, schema string, lis *listener.Listener, log *slog.Logger) *setupCheck {
 	c := &setupCheck{scanner: sc, schema: schema, listener: lis, log: log, problems: map[string]*throttle.Throttle{}}
-	c.blockedReason.Store("")
+	c.blockedReason.Store("waiting for an answer")
 	return c
 }
 

@@ -1,4 +1,4 @@
-package command
+package relay
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -18,6 +19,33 @@ const (
 	// gaugesTimeout is the timeout of the query. It is short because a scrape gets no metrics at all until the query ends.
 	gaugesTimeout = 2 * time.Second
 )
+
+// registerGauges adds the metrics that are read at each scrape: the number of events in the table, and the state of the connections.
+func (o *outbox) registerGauges() {
+	o.metrics.MustRegister(newGaugeCollector(o.scanner.ReadGauges, o.config.componentLogger("http")))
+	addGauge := func(name, help string, value func() float64) {
+		o.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
+	}
+	addBoolGauge := func(name, help string, value func() bool) {
+		addGauge(name, help, func() float64 {
+			if value() {
+				return 1
+			}
+			return 0
+		})
+	}
+	addGauge("outbox_scan_interval_seconds", "The current --scan-interval.", func() float64 { return o.dispatcher.ScanInterval().Seconds() })
+	addBoolGauge("outbox_broker_connected", "1 while connected to RabbitMQ.", func() bool { return o.publisher.State().Connected })
+	addBoolGauge("outbox_broker_blocked", "1 while RabbitMQ blocks publishers.", func() bool { return o.publisher.State().Blocked })
+	if o.listener != nil {
+		addBoolGauge("outbox_listener_connected", "1 while notifications arrive on the LISTEN connection.", o.listener.Connected)
+		addGauge("outbox_listener_echo_seconds", "Time that the relay's last test notification to itself took. 0 if none has arrived.",
+			func() float64 {
+				echo, _ := o.listener.RoundTrip()
+				return echo.Seconds()
+			})
+	}
+}
 
 // gaugeCollector is a Prometheus collector that queries the table of events at each scrape. It returns no metrics if the query fails.
 type gaugeCollector struct {
@@ -63,8 +91,8 @@ func (g *gaugeCollector) Collect(ch chan<- prometheus.Metric) {
 	if !ok {
 		return
 	}
-	for _, s := range statuses {
-		ch <- prometheus.MustNewConstMetric(g.events, prometheus.GaugeValue, float64(values.Events[s.status]), string(s.status))
+	for _, s := range event.Statuses {
+		ch <- prometheus.MustNewConstMetric(g.events, prometheus.GaugeValue, float64(values.Events[s]), string(s))
 	}
 	ch <- prometheus.MustNewConstMetric(g.oldestPending, prometheus.GaugeValue, orZero(values.OldestPendingAgeSeconds))
 	ch <- prometheus.MustNewConstMetric(g.oldestTransaction, prometheus.GaugeValue, orZero(values.OldestTransactionAgeSeconds))

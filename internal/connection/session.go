@@ -1,9 +1,11 @@
-package config
+package connection
 
 import (
 	"context"
 	"fmt"
+	"maps"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -15,6 +17,24 @@ var sessionParams = map[string]string{
 	"client_encoding":             "UTF8",
 	"DateStyle":                   "ISO",
 	"standard_conforming_strings": "on",
+}
+
+// PrepareSessions changes c so that its connections have the settings that this program's SQL needs. If c has a hook AfterConnect, that
+// runs first.
+func PrepareSessions(c *pgx.ConnConfig) {
+	if c.RuntimeParams == nil {
+		c.RuntimeParams = map[string]string{}
+	}
+	maps.Copy(c.RuntimeParams, sessionParams)
+	first := c.AfterConnect
+	c.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		if first != nil {
+			if err := first(ctx, conn); err != nil {
+				return err
+			}
+		}
+		return prepareSession(ctx, conn)
+	}
 }
 
 // prepareSession sets the search_path of a new connection, and its encoding if the database has the encoding SQL_ASCII. Both values depend
