@@ -81,6 +81,7 @@ type Publisher struct {
 
 	mu    sync.Mutex
 	state State
+	vhost string        // of the latest main session; "" if there was none yet
 	ready chan struct{} // closed while events can be published
 }
 
@@ -137,6 +138,17 @@ func (p *Publisher) Ready() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.ready
+}
+
+// Routing returns the settings that decide where events go, with the vhost of the latest connection. It returns nil if there was no
+// connection yet. Any goroutine may call it.
+func (p *Publisher) Routing() *event.Routing {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.vhost == "" {
+		return nil
+	}
+	return &event.Routing{Vhost: p.vhost, Exchange: p.opts.Exchange, RoutingKey: normalizeRoutingKey(p.opts.RoutingKey)}
 }
 
 // Destination returns the exchange and the routing key that an event is published with. Any goroutine may call it.

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -33,6 +34,15 @@ func CheckRoutingKey(text string) error {
 		return errors.New("an event has only EventType, AggregateType, AggregateID, ID and Sequence")
 	}
 	return nil
+}
+
+// normalizeRoutingKey returns a template without the spaces that have no effect, as in {{ .ID }}, so that templates can be compared.
+func normalizeRoutingKey(text string) string {
+	t, err := template.New("routing key").Parse(cmp.Or(text, defaultRoutingKey))
+	if err != nil || t.Tree == nil {
+		return text
+	}
+	return t.Root.String()
 }
 
 // parseRoutingKey parses the template for routing keys, and returns a function that applies it to an event. The default template and fixed

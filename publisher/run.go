@@ -215,6 +215,9 @@ func (p *Publisher) setSession(s *session, state State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.session.Store(s)
+	if s != nil {
+		p.vhost = s.endpoint.uri.Vhost
+	}
 	p.setState(state)
 	if s != nil && p.exchangeDenied.Load() { // RabbitMQ has denied the exchange while this session was opened, so check the permission
 		s.markLost(errExchangeDenied)

@@ -70,7 +70,7 @@ func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outb
 			return c.Trace(a)
 		}
 	}
-	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: sc.SaveReport}
+	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
 	o.dispatcher = dispatch.New(options, table, pub, listenerOrNil)
 	o.setup = newSetupCheck(sc, c.Schema, o.listener, c.Logger)
 	o.registerGauges()
@@ -91,7 +91,7 @@ func (o *outbox) run(ctx context.Context) error {
 	}
 	unmarked := 0 // no reason for an error, because these events are sent again when their lease ends
 	if ctx.Err() == nil {
-		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job()) })
+		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job(), o.routingJob()) })
 		if o.listener != nil {
 			goroutines.Go(func() { o.listener.Run(connCtx) })
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 )
 
-// FindProblems checks the set-up of the database, both for the roles of the given relays and for the current role. It returns only findings
-// that are not OK.
+// FindProblems checks the set-up of the database, both for the roles of the given relays and for the current role. It also compares the
+// routing of the relays. It returns only findings that are not OK.
 func FindProblems(ctx context.Context, db Database, schema string, relays []admin.ConnectedRelay) ([]Finding, error) {
 	anyRelayListens := slices.ContainsFunc(relays, func(r admin.ConnectedRelay) bool { return r.Report == nil || r.Report.Wake == "notify" })
 	found, err := CheckSetup(ctx, db, schema, anyRelayListens)
@@ -23,6 +23,7 @@ func FindProblems(ctx context.Context, db Database, schema string, relays []admi
 		}
 		found = append(found, relayFindings...)
 	}
+	found = append(found, CheckRouting(relays))
 	problems := []Finding{}
 	for _, f := range found {
 		if f.Level != OK && !slices.Contains(problems, f) {

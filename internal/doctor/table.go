@@ -184,6 +184,9 @@ func (c *checker) checkRelays(ctx context.Context) {
 		return
 	}
 	c.addOK(check, "%d connected: %s", c.relayCount, strings.Join(names, ", "))
+	if c.relayCount > 1 {
+		c.findings = append(c.findings, CheckRouting(relays))
+	}
 }
 
 // checkReturnedEvents looks for events that RabbitMQ has returned because no queue was bound. It can't check the bindings directly, because
