@@ -108,12 +108,14 @@ type Outcome struct {
 	// RetryAfter is the time to wait before the next attempt, because RabbitMQ will probably not accept the event sooner. It is set only for
 	// Unsent, Unknown and Nacked; 0 means that the event can be sent again at once.
 	RetryAfter time.Duration
+	// Destination identifies the exchange and routing key that do not accept messages now. It is set if RetryAfter is, and contains only ASCII.
+	Destination string
 }
 
 // WaitingFilter selects events that wait for a retry, because RabbitMQ did not accept messages for their exchange and routing key.
 type WaitingFilter struct {
-	Error string // value of the last_error column in these events; it names the exchange and the routing key
-	Limit int    // maximum number of events to select, or 0 for all
+	Destination string // Outcome.Destination of these events
+	Limit       int    // maximum number of events to select, or 0 for all
 }
 
 // Mark contains the new values that the relay writes to the table for a claimed event when its outcome is known.
@@ -122,6 +124,7 @@ type Mark struct {
 	ClaimID       uuid.UUID     // id of the relay's claim; nothing is written if another relay has claimed the event since
 	Status        Status        // Published, Failed, Pending or Dead
 	Delay         time.Duration // time until a Failed or Pending event may be claimed again
+	Destination   string        // the destination that a Pending event waits for (Outcome.Destination), or empty
 	IgnoreAttempt bool          // true if the attempt does not count, because the event was not the cause of the failure
 	Error         string        // new value of the last_error column; if empty, the column does not change
 	Verdict       Verdict       // saved in the event's timeline if the attempt has failed

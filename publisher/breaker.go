@@ -90,12 +90,12 @@ func (b *breakers) mustWait(e *event.Event, dest destination) (outcome event.Out
 	case br == nil:
 		return outcome, false
 	case br.rejects:
-		return event.Outcome{RetryAfter: br.retryDelay(), Reason: rejectedReason(dest)}, !br.allowEvent(e)
+		return event.Outcome{RetryAfter: br.retryDelay(), Destination: dest.id(), Reason: rejectedReason(dest)}, !br.allowEvent(e)
 	case br.testOnMainSession:
 		br.testOnMainSession = false
 		return outcome, false
 	default:
-		return event.Outcome{RetryAfter: b.delayUnresponsive(e, br), Reason: unresponsiveReason(dest)}, true
+		return event.Outcome{RetryAfter: b.delayUnresponsive(e, br), Destination: dest.id(), Reason: unresponsiveReason(dest)}, true
 	}
 }
 
@@ -109,7 +109,7 @@ func (b *breakers) recordOutcomes(builder *messageBuilder, events []event.Event,
 		switch o := &outcomes[i]; {
 		case o.Verdict == event.Nacked:
 			dest := builder.destinationOf(&events[i])
-			o.RetryAfter, anyRejected = b.recordNack(dest), true
+			o.RetryAfter, o.Destination, anyRejected = b.recordNack(dest), dest.id(), true
 			delete(acks, dest)
 		case o.Verdict == event.Acked && len(b.open) > 0:
 			acks[builder.destinationOf(&events[i])]++
@@ -132,7 +132,7 @@ func (b *breakers) recordAcks(dest destination, n int) {
 		}
 		br.lastAckAt = time.Now()
 		br.retryQuota += 2 * n
-		b.retryNow(event.WaitingFilter{Error: rejectedReason(dest), Limit: br.retryQuota})
+		b.retryNow(event.WaitingFilter{Destination: dest.id(), Limit: br.retryQuota})
 	case br.wasTestedOnMainSession:
 		b.closeUnresponsive(dest)
 	}

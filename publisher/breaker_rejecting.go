@@ -21,8 +21,7 @@ const (
 	maxRetriedDestinations = 20
 )
 
-// rejectedReason returns the text that the last_error column contains while an event waits because a queue rejected it. When the
-// destination works again, the relay finds its waiting events by this text, so the text contains the destination.
+// rejectedReason returns the text that the last_error column contains while an event waits because a queue rejected it.
 func rejectedReason(dest destination) string {
 	return fmt.Sprintf("RabbitMQ did not accept it (basic.nack): a queue bound to %s is full, has no leader, or has failed; "+
 		"no attempt is spent, and it is sent again when the queue accepts messages", dest)
@@ -71,7 +70,7 @@ func (b *breakers) requestTestRetries(recovered destination) {
 	requested := 0
 	for dest, br := range b.open {
 		if br.rejects && dest != recovered {
-			b.retryNow(event.WaitingFilter{Error: rejectedReason(dest), Limit: 1})
+			b.retryNow(event.WaitingFilter{Destination: dest.id(), Limit: 1})
 			requested++
 		}
 		if requested == maxRetriedDestinations {
@@ -88,5 +87,5 @@ func (b *breakers) closeRejecting(dest destination) {
 			"held_for", br.lastNackAt.Sub(br.openedAt).Round(time.Millisecond))
 	}
 	delete(b.open, dest)
-	b.retryNow(event.WaitingFilter{Error: rejectedReason(dest)})
+	b.retryNow(event.WaitingFilter{Destination: dest.id()})
 }

@@ -19,8 +19,7 @@ type probe struct {
 	breaker *breaker // the breaker of the event's destination
 }
 
-// unresponsiveReason returns the text that the last_error column contains while an event waits for an unresponsive destination. When the
-// destination works again, the relay finds its waiting events by this text, so the text contains the destination.
+// unresponsiveReason returns the text that the last_error column contains while an event waits for an unresponsive destination.
 func unresponsiveReason(dest destination) string {
 	return dest.String() + " gives no confirms: one event is tried at a time"
 }
@@ -128,5 +127,5 @@ func (b *breakers) closeUnresponsive(dest destination) {
 			"held_for", time.Since(br.openedAt).Round(time.Millisecond))
 	}
 	delete(b.open, dest)
-	b.retryNow(event.WaitingFilter{Error: unresponsiveReason(dest)})
+	b.retryNow(event.WaitingFilter{Destination: dest.id()})
 }

@@ -6,17 +6,17 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// BenchmarkClaimNotified claims a single event, as after a notification.
-func BenchmarkClaimNotified(b *testing.B) {
+// BenchmarkClaimOne claims a single event, as after a notification.
+func BenchmarkClaimOne(b *testing.B) {
 	table := newTable(b)
 	s := table.scanner(defaults())
-	table.claimFresh(s, plenty)
+	table.claimNew(s, plenty)
 	b.ReportAllocs()
 	for b.Loop() {
 		b.StopTimer()
 		table.insert(1)
 		b.StartTimer()
-		claim, _, err := s.ClaimNotified(b.Context(), plenty)
+		claim, _, err := s.ClaimNew(b.Context(), false, plenty)
 		if err != nil || len(claim.Events) != 1 {
 			b.Fatal(len(claim.Events), err)
 		}
@@ -36,7 +36,7 @@ func BenchmarkClaimBatch(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for claimed := 0; claimed < b.N; {
-		claim, _ := table.claimFresh(s, Limit{Events: benchBatch, Bytes: plenty.Bytes})
+		claim, _ := table.claimNew(s, Limit{Events: benchBatch, Bytes: plenty.Bytes})
 		claimed += len(claim.Events)
 		b.StopTimer() // mark the events, because the next claim would read their index entries again
 		table.mark(s, claim, event.Mark{Status: event.Published})
@@ -53,7 +53,7 @@ func BenchmarkMark(b *testing.B) {
 			table.insert(b.N)
 			var all []event.Mark
 			for len(all) < b.N {
-				claim, _ := table.claimFresh(s, plenty)
+				claim, _ := table.claimNew(s, plenty)
 				for _, e := range claim.Events {
 					all = append(all, event.Mark{ID: e.ID, ClaimID: claim.ID, Status: event.Published})
 				}

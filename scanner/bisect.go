@@ -13,10 +13,8 @@ const statementTimeout = 15 * time.Second
 // for each half of a half that failed, and so on. It calls onRefused for each single item for which run fails.
 //
 // Bisect returns an error if the items are not the cause: if the database is not available, or if run fails even for an empty list. A lost
-// connection usually means that the database is not available. But an item may also be the cause, for example because reading its damaged
-// row crashes the server's process. So the caller passes earlierFailures, the number of times in a row that Bisect has returned an error
-// for the same operation. If it is at least maxLostConnections, Bisect also searches for the cause of a lost connection.
-func Bisect[T any](ctx context.Context, items []T, earlierFailures int, run func(context.Context, []T) error, onRefused func(T, error)) error {
+// connection always counts as an outage.
+func Bisect[T any](ctx context.Context, items []T, run func(context.Context, []T) error, onRefused func(T, error)) error {
 	try := func(items []T) error {
 		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 		defer cancel()
@@ -27,9 +25,7 @@ func Bisect[T any](ctx context.Context, items []T, earlierFailures int, run func
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil:
-			return err
-		case isOutage(err) && (!mayBeCausedByEvent(err, earlierFailures) || try(nil) != nil):
+		case ctx.Err() != nil, isOutage(err):
 			return err
 		case len(items) == 1:
 			onRefused(items[0], err)
@@ -42,7 +38,7 @@ func Bisect[T any](ctx context.Context, items []T, earlierFailures int, run func
 		return split(right, try(right))
 	}
 	err := try(items)
-	if err == nil || isOutage(err) && !mayBeCausedByEvent(err, earlierFailures) {
+	if err == nil || isOutage(err) {
 		return err
 	}
 	if err := try(nil); err != nil {

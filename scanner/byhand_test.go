@@ -15,10 +15,10 @@ func TestEventsWrittenByHandAreClaimed(t *testing.T) {
 			table := newTable(t)
 			s := table.scanner(defaults())
 			table.insert(1)
-			table.claimFresh(s, plenty)
+			table.claimNew(s, plenty)
 			table.exec(statement)
 			table.eventually("it is claimed", func() bool {
-				claim, _, err := s.ClaimFresh(t.Context(), true, plenty)
+				claim, _, err := s.ClaimNew(t.Context(), true, plenty)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -36,12 +36,12 @@ func TestSequenceThatBeginsAnewIsNoticed(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(100)
 	table.eventually("the frontier is above all events", func() bool {
-		table.claimFresh(s, plenty)
+		table.claimNew(s, plenty)
 		return !s.searchFromStart.Load() && s.frontier.lowestSequence() > 100 // the first connection resets the frontier once
 	})
 	table.exec("truncate outbox.events restart identity")
 	table.insert(1)
-	claim, _, err := s.ClaimNotified(t.Context(), plenty)
+	claim, _, err := s.ClaimNew(t.Context(), false, plenty)
 	if err != nil || len(claim.Events) != 1 {
 		t.Errorf("claimed %d events, want 1: %v", len(claim.Events), err)
 	}

@@ -14,21 +14,21 @@ func TestClaimsLookNoFurtherThanWhatFits(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(500)
 	small := Limit{Events: 100, Bytes: 10} // only a few events fit
-	first, _ := table.claimFresh(s, small)
+	first, _ := table.claimNew(s, small)
 	const locked = `select count(*) from outbox.events where status = 'PENDING'
 		and xmax::text = (select max(xmax::text::bigint)::text from outbox.events)`
 	if n := one[int](table, locked); n != 100-len(first.Events) {
 		t.Fatalf("the first claim locked %d events that it did not take, want the rest of its limit", n)
 	}
-	second, _ := table.claimFresh(s, small)
+	second, _ := table.claimNew(s, small)
 	if n := one[int](table, locked); n > 2*len(first.Events)-len(second.Events) {
 		t.Errorf("the second claim locked %d events that it did not take, after one that took %d", n, len(first.Events))
 	}
-	if claim, _ := table.claimFresh(s, Limit{Events: 1, Bytes: 10}); !claim.More { // this claim does not change the candidate limit
+	if claim, _ := table.claimNew(s, Limit{Events: 1, Bytes: 10}); !claim.More { // this claim does not change the candidate limit
 		t.Error("one of many events was claimed, but More is false")
 	}
 	for want := 2 * len(second.Events); want < 300; want *= 2 { // the candidate limit doubles with each claim
-		if claim, _ := table.claimFresh(s, plenty); len(claim.Events) != min(want, one[int](table, `select count(*) from outbox.events`)) {
+		if claim, _ := table.claimNew(s, plenty); len(claim.Events) != min(want, one[int](table, `select count(*) from outbox.events`)) {
 			t.Fatalf("claimed %d, want %d", len(claim.Events), want)
 		}
 	}
@@ -43,10 +43,10 @@ func TestClaimThatRanOutOfTimeIsTriedWithFewer(t *testing.T) {
 	limit := Limit{Events: 80, Bytes: plenty.Bytes}
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
-	if _, _, err := s.ClaimFresh(ctx, false, limit); !errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := s.ClaimNew(ctx, false, limit); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatal(err)
 	}
-	if claim, _ := table.claimFresh(s, limit); len(claim.Events) != 10 || !claim.More {
+	if claim, _ := table.claimNew(s, limit); len(claim.Events) != 10 || !claim.More {
 		t.Errorf("claimed %d, want an eighth of 80, and the others next", len(claim.Events))
 	}
 }

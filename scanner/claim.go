@@ -1,6 +1,7 @@
 package scanner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -17,6 +19,9 @@ import (
 type Limit struct {
 	Events int
 	Bytes  int64
+
+	// DueWithin is how far ahead ClaimNew searches for the next due event; 0 means a hundred years.
+	DueWithin time.Duration
 }
 
 // Claim is the result of a claim: events that are reserved for this relay until their lease expires.
@@ -36,210 +41,116 @@ type DatabaseState struct {
 	NextDue *time.Duration // time until the next retry or scheduled event is due; 0 or negative if it is due now, nil if there is none
 }
 
-// pollRow is the first row that claim_fresh.sql returns. It describes the database at the time of the claim. claim_notified.sql returns
-// only some of its columns.
-type pollRow struct {
-	highestHeld           *int64   // highest sequence number of the events whose keys are in Claim.HeldKeys; nil if there are none
-	snapshot              snapshot // which transactions had ended
-	transactionsAboveXmax int64    // number of open transactions that the snapshot does not list, because their ids are too high
-	lastSequence          *int64   // last sequence number that was assigned to an event; nil if there is none, or if it was not read
-	secondsUntilDue       *float64 // seconds until the next retry or scheduled event is due; nil if there is none
-	lowestUnpublished     *int64   // lowest sequence number in the index of new events; nil if the claim did not search it from the start
-}
-
-// MaxQuickClaim is the maximum number of events that ClaimNotified claims with its quick statement, claim_notified.sql.
-const MaxQuickClaim = 2
-
-// maxQuickClaimDistance limits how many sequence numbers the quick statement of ClaimNotified searches again. Usually a claim starts where
-// the last one ended. But while a transaction is open that may still commit earlier events, the quick statement has to start before them.
-// If it would have to start too far back, ClaimFresh is quicker.
-const maxQuickClaimDistance = 1000
-
-// ClaimNotified does the same as ClaimFresh, but takes less time if there are only one or two new events, as is usual after a notification.
-// If its quick statement can't be used, or finds nothing, it calls ClaimFresh.
-func (s *Scanner) ClaimNotified(ctx context.Context, limit Limit) (Claim, DatabaseState, error) {
-	s.resetFrontiersIfRequested()
-	start := s.frontier.lowestSequence()
-	canBeQuick := limit.Events >= MaxQuickClaim && start >= s.frontier.nextSequence-maxQuickClaimDistance &&
-		!s.frontier.hasLongTransaction() && s.refusedClaims.count() == 0
-	if !canBeQuick {
-		return s.ClaimFresh(ctx, false, limit)
+// ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
+// from the start of the index if fromStart is true. If ClaimNew returns an error, it has usually claimed nothing. But if the connection was
+// lost before the answer arrived, events may have been claimed, and can be claimed again when their lease expires.
+func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Claim, DatabaseState, error) {
+	if s.searchFromStart.Swap(false) {
+		s.setFrontier(frontier{})
 	}
-	began := time.Now()
-	claim := Claim{ID: uuid.New()}
-	var poll pollRow
-	args := []any{pgUUID(claim.ID), s.opts.Lease.Seconds(), start, s.dueFrontier.lookback(), limit.Bytes}
-	err := s.query(ctx, s.statements.ClaimNotified, args, func(rows pgx.Rows) (err error) {
-		claim.Events, err = readEvents(rows, []any{
-			&poll.snapshot.xmin, &poll.snapshot.xmax, &poll.snapshot.openXIDs, &poll.transactionsAboveXmax, &poll.secondsUntilDue,
-		})
-		return err
-	})
-	switch {
-	case err != nil && isOutage(err):
-		return Claim{}, DatabaseState{}, s.handleClaimError(err)
-	case err != nil || len(claim.Events) == 0:
-		return s.ClaimFresh(ctx, false, limit)
+	if fromStart {
+		s.frontier.nextSequence, s.frontier.oldest, s.frontier.due = 0, 0, timePosition{}
 	}
-	claim.More = len(claim.Events) == MaxQuickClaim
-	return claim, s.advanceFrontiers(&claim, began, &poll), nil
-}
-
-// ClaimFresh claims new events, that is, events that were never claimed before, in the order of their sequence numbers. It searches from
-// the frontier, which is where the last claim ended, or from the start of the index if fromStart is true. If ClaimFresh returns an error,
-// it has usually claimed nothing. But if the connection was lost before the answer arrived, events may have been claimed, and can be
-// claimed again when their lease expires.
-func (s *Scanner) ClaimFresh(ctx context.Context, fromStart bool, limit Limit) (Claim, DatabaseState, error) {
-	s.resetFrontiersIfRequested()
 	if claim := s.retryRefusedClaims(ctx, limit); len(claim.Events)+len(claim.HeldKeys) > 0 {
 		return claim, DatabaseState{}, nil
 	}
-	start, lowestSequence, dueLookback, began := s.frontier.nextSequence, s.frontier.lowestSequence(), s.dueFrontier.lookback(), time.Now()
-	if fromStart {
-		start, lowestSequence, dueLookback = 0, 0, maxLookback
+	f, skipIDs := &s.frontier, s.refusedNewIDs()
+	var p poll
+	var snapshotText string
+	var nextDueAt *time.Time
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNew, limit, f.withOpenTransactions(f.withDue(namedArgs{
+		"start": f.nextSequence, "oldest": f.oldest, "skip_ids": skipIDs, "due_within": cmp.Or(limit.DueWithin, 100*365*24*time.Hour),
+	})), columns{
+		"now": &p.now, "snapshot": &snapshotText, "above_xmax": &p.aboveXmax, "last_sequence": (*zeronull.Int8)(&p.lastSequence),
+		"oldest": (*zeronull.Int8)(&p.oldest), "due_from": (*zeronull.Timestamptz)(&p.due.time), "due_sequence": (*zeronull.Int8)(&p.due.sequence),
+		"next_due_at": &nextDueAt,
+	})
+	if err == nil {
+		p.snapshot, err = parseSnapshot(snapshotText)
 	}
-	openXIDs, lowestSequences, openLookbacks := s.frontier.searchStarts()
-	limit.Events = min(limit.Events, s.candidateLimit.max)
-	var poll pollRow
-	claim, candidateCount, err := s.claim(ctx, uuid.New(), s.statements.ClaimFresh, []any{
-		limit.Events, limit.Bytes, start, openXIDs, lowestSequences, dueLookback, openLookbacks, s.refusedFreshIDs(lowestSequence),
-	}, &poll.highestHeld, &poll.snapshot.xmin, &poll.snapshot.xmax, &poll.snapshot.openXIDs, &poll.transactionsAboveXmax, &poll.lastSequence,
-		&poll.secondsUntilDue, &poll.lowestUnpublished)
-	if err = s.finishClaim(&claim, limit, candidateCount, err); err != nil {
-		claim, err = s.claimOneByOne(ctx, limit, err, true, lowestSequence, false)
+	if err != nil {
+		claim, err := s.claimWithoutRefused(ctx, limit, err, namedArgs{"new": true, "suspects": false, "skip_ids": skipIDs})
+		if err != nil {
+			s.frontier = *s.sharedFrontier.Load() // so that a search from the start that has timed out does not delay the next claim
+		}
 		return claim, DatabaseState{}, err
 	}
-	if s.sequenceWasReset(poll.lastSequence) && len(claim.Events) == 0 {
-		s.frontier = newFrontier()
-		return s.ClaimFresh(ctx, fromStart, limit)
-	}
-	state := s.advanceFrontiers(&claim, began, &poll)
-	if start == 0 {
-		s.lowestUnpublished.Store(s.frontier.nextSequence)
-		if poll.lowestUnpublished != nil {
-			s.lowestUnpublished.Store(*poll.lowestUnpublished)
+	p.highestChanged, p.limited = result.highestSequence, result.More
+	if f.isAheadOf(&p) {
+		s.setFrontier(frontier{})
+		if len(result.changedIDs) == 0 {
+			return s.ClaimNew(ctx, fromStart, limit)
 		}
+		result.More = true
+	} else {
+		s.setFrontier(f.after(&p))
 	}
-	return claim, state, nil
+	state := DatabaseState{Xmin: p.snapshot.xmin, NextDue: result.nextDue}
+	if nextDueAt != nil {
+		state.NextDue = shorter(state.NextDue, nextDueAt.Sub(p.now))
+	}
+	return result.Claim, state, nil
 }
 
-// DueState says what the caller can do if ClaimDue has found no events to claim. If it has found some, both fields are false.
-type DueState struct {
-	HasExpired  bool // whether the lease of some events has expired; call ExpireLeases to take them over
-	HasSuspects bool // whether there are suspects, that is, events that may have killed their relay; call ClaimDue with suspects = true
+func (s *Scanner) setFrontier(f frontier) {
+	s.frontier = f
+	s.sharedFrontier.Store(&f)
 }
 
-// ClaimDue claims events that are due: retries, scheduled events, and events that were handed back after an outage.
+// shorter returns the shorter of two durations, or b if a is nil.
+func shorter(a *time.Duration, b time.Duration) *time.Duration {
+	if a != nil && *a < b {
+		return a
+	}
+	return &b
+}
+
+// ClaimDue claims events whose time has come: scheduled ones, retries, redeliveries, and held events that were released.
 //
 // A suspect is an event that may have killed the relays that tried to publish it: its lease has expired twice, or once with only one
 // attempt left. If suspects is true, ClaimDue claims one suspect, so that the caller can publish it alone. If it is false, ClaimDue claims
-// only other events.
-func (s *Scanner) ClaimDue(ctx context.Context, suspects bool, limit Limit) (claim Claim, state DueState, err error) {
+// only other events, and hasSuspects reports whether only suspects are left.
+func (s *Scanner) ClaimDue(ctx context.Context, suspects bool, limit Limit) (claim Claim, hasSuspects bool, err error) {
 	if suspects {
 		limit.Events = 1
 	}
-	limit.Events = min(limit.Events, s.candidateLimit.max)
-	claim, candidateCount, err := s.claim(ctx, uuid.New(), s.statements.ClaimDue, []any{
-		limit.Events, limit.Bytes, s.opts.MaxAttempts, suspects, s.dueFrontier.lookback(), s.refusedDueIDs(),
-	}, &state.HasExpired, &state.HasSuspects)
-	if err = s.finishClaim(&claim, limit, candidateCount, err); err != nil {
-		claim, err = s.claimOneByOne(ctx, limit, err, false, 0, suspects)
-		return claim, DueState{}, err
+	skipIDs := s.refusedDueIDs()
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimDue, limit,
+		s.frontier.withDue(namedArgs{"suspects": suspects, "max_attempts": s.opts.MaxAttempts, "skip_ids": skipIDs}),
+		columns{"has_suspects": &hasSuspects})
+	if err != nil {
+		claim, err = s.claimWithoutRefused(ctx, limit, err, namedArgs{"new": false, "suspects": suspects, "skip_ids": skipIDs})
+		return claim, false, err
 	}
-	return claim, state, nil
+	return result.Claim, hasSuspects, nil
 }
 
-// claim executes a statement that claims events. args are its arguments after the claim's id and the lease. columns are targets for the
-// columns of the first row after the number of candidates and the held keys. The candidates are the events that the statement has found and
-// locked; it claims only some of them if they exceed its limit of bytes. If it has changed none of them, a trigger has prevented it, and
-// claim returns errUnchanged.
-func (s *Scanner) claim(
-	ctx context.Context, id uuid.UUID, text string, args []any, columns ...any,
-) (claim Claim, candidateCount int, err error) {
-	claim.ID = id
-	err = s.query(ctx, text, append([]any{pgUUID(id), s.opts.Lease.Seconds()}, args...), func(rows pgx.Rows) (err error) {
-		claim.Events, err = readClaim(rows, append([]any{&candidateCount, &claim.HeldKeys}, columns...))
+// claim executes a statement that claims events. args and summary contain the arguments and columns that only this statement has. If the
+// statement has found events but changed none, a trigger has prevented it, and claim returns errUnchanged.
+func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, limit Limit, args namedArgs, summary columns) (result claimResult, err error) {
+	limit.Events = min(limit.Events, s.candidateLimit.max)
+	args["claim_id"], args["lease"], args["max_events"], args["max_bytes"] = pgUUID(id), s.opts.Lease, limit.Events, limit.Bytes
+	var candidates int
+	summary["candidates"] = &candidates
+	err = s.query(ctx, statement, args, func(rows pgx.Rows) (err error) {
+		result, err = readClaim(rows, summary)
 		return err
 	})
-	if err == nil && candidateCount > 0 && len(claim.Events)+len(claim.HeldKeys) == 0 {
+	changed := len(result.changedIDs)
+	if err == nil && candidates > 0 && changed == 0 {
 		err = errUnchanged
 	}
-	return claim, candidateCount, err
-}
-
-// finishClaim sets claim.More after a claim, and adjusts the limits of the next one. candidateCount and err are results of the method
-// claim.
-func (s *Scanner) finishClaim(claim *Claim, limit Limit, candidateCount int, err error) error {
-	changedCount := len(claim.Events) + len(claim.HeldKeys)
-	s.candidateLimit.adjust(limit, changedCount, candidateCount, err)
-	if err != nil {
-		return err
-	}
-	s.recordClaim(changedCount)
-	claim.More = candidateCount == limit.Events || changedCount < candidateCount
-	return nil
-}
-
-// recordClaim records that a claim succeeded. count is the number of events that it changed.
-func (s *Scanner) recordClaim(count int) {
-	s.failedClaims = 0
-	if count > 0 {
-		s.refusedClaims.recordAccepted()
-	}
-}
-
-// handleClaimError wraps the error of a claim. If the claim timed out, the connection to the server is probably lost, so handleClaimError
-// also closes the pool's other connections.
-func (s *Scanner) handleClaimError(err error) error {
+	s.candidateLimit.adjust(limit, changed, candidates, err)
 	if errors.Is(err, context.DeadlineExceeded) {
-		s.pool.Reset()
+		s.pool.Reset() // because the other connections are probably lost, too
 	}
-	return fmt.Errorf("claiming events: %w", err)
-}
-
-// resetFrontiersIfRequested makes the next claim search both indexes from their start, if SearchFromStart was called.
-func (s *Scanner) resetFrontiersIfRequested() {
-	if s.searchFromStart.Swap(false) {
-		s.frontier = newFrontier()
-		s.lowestUnpublished.Store(0)
-		s.dueFrontier.set(time.Time{})
+	if err != nil {
+		return claimResult{}, fmt.Errorf("claiming events: %w", err)
 	}
-}
-
-// sequenceWasReset reports whether the last value of the sequence is lower than one that an earlier claim has seen. This happens after
-// `truncate ... restart identity`, if the schema was created again, or if events were copied into the table without setting the sequence.
-func (s *Scanner) sequenceWasReset(lastSequence *int64) bool {
-	return lastSequence != nil && *lastSequence < max(s.frontier.lastAssigned, s.frontier.assignedBeforeSnapshot)
-}
-
-// advanceFrontiers stores where the next claim has to start its search. It is called after each claim of new events. startedAt is when the
-// claim started, and poll is the first row of its result.
-func (s *Scanner) advanceFrontiers(claim *Claim, startedAt time.Time, poll *pollRow) DatabaseState {
-	var highestChanged, lastSequence int64
-	if n := len(claim.Events); n > 0 {
-		highestChanged = claim.Events[n-1].Sequence
+	if changed > 0 {
+		s.refused.recordAccepted(claiming)
 	}
-	if poll.highestHeld != nil {
-		highestChanged = max(highestChanged, *poll.highestHeld)
-	}
-	if poll.lastSequence != nil {
-		lastSequence = *poll.lastSequence
-	}
-	if s.sequenceWasReset(poll.lastSequence) {
-		s.frontier = newFrontier()
-	}
-	s.frontier.advance(startedAt, poll.snapshot, poll.transactionsAboveXmax, lastSequence, highestChanged, claim.More)
-	s.claimedEnd.Store(s.frontier.claimedEnd(claim.More))
-	state, earliestDue := DatabaseState{Xmin: poll.snapshot.xmin}, s.frontier.lastClaimAt
-	if poll.secondsUntilDue != nil {
-		untilDue := event.ToDuration(*poll.secondsUntilDue)
-		state.NextDue = &untilDue
-		// Count from the start of the claim, because its answer may have taken seconds to arrive. If due were too late, later claims would not
-		// find the event.
-		if due := startedAt.Add(untilDue); due.Before(earliestDue) {
-			earliestDue = due
-		}
-	}
-	s.dueFrontier.set(earliestDue)
-	return state
+	s.sampleBusyKeys(result.Events)
+	result.ID, result.More = id, candidates == limit.Events || changed < candidates
+	return result, nil
 }

@@ -32,20 +32,20 @@ func TestLateCommitIsClaimedWithoutAScan(t *testing.T) {
 		t.Fatal(err)
 	}
 	table.insert(100)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	if got := sequences(claim.Events); len(got) != 100 || got[0] != 2 || got[99] != 101 {
 		t.Fatalf("claimed %v, want 2 to 101", got)
 	}
 	for range 3 { // these claims move the frontier above the open transaction's events
 		table.insert(1)
-		if claim, _ := table.claimFresh(s, plenty); len(claim.Events) != 1 {
+		if claim, _ := table.claimNew(s, plenty); len(claim.Events) != 1 {
 			t.Fatalf("claimed %v, want one event", sequences(claim.Events))
 		}
 	}
 	if err := late.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	claim, _ = table.claimFresh(s, plenty)
+	claim, _ = table.claimNew(s, plenty)
 	if got := sequences(claim.Events); !slices.Equal(got, []int64{1}) {
 		t.Errorf("claimed %v after the late commit, want 1", got)
 	}
@@ -55,52 +55,39 @@ func TestLateCommitIsClaimedWithoutAScan(t *testing.T) {
 // ones.
 func TestEventsYoungerThanTheClaimsTransactionAreClaimed(t *testing.T) {
 	t.Parallel()
-	for name, claim := range map[string]func(*table, *Scanner) (Claim, DatabaseState){
-		"fresh": func(t *table, s *Scanner) (Claim, DatabaseState) { return t.claimFresh(s, plenty) },
-		"rung": func(t *table, s *Scanner) (Claim, DatabaseState) {
-			claim, look, err := s.ClaimNotified(t.tb.Context(), plenty)
-			if err != nil {
-				t.tb.Error(err)
-			}
-			return claim, look
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			table := newTable(t)
-			s := table.scanner(defaults())
-			claim(table, s) // prepares the statements of the claim
-			writer, err := table.connect().Begin(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			exec := func(sql string) {
-				t.Helper()
-				if _, err := writer.Exec(t.Context(), sql); err != nil {
-					t.Fatal(err)
-				}
-			}
-			exec("lock table outbox.events") // so that the claim waits after its now() and before its snapshot
-			claimed := make(chan []int64, 1)
-			go func() {
-				first, _ := claim(table, s)
-				claimed <- sequences(first.Events)
-			}()
-			table.eventually("the claim waits", func() bool {
-				return one[bool](table, "select exists (select from pg_locks where not granted and relation = 'outbox.events'::regclass)")
-			})
-			const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, created_at, available_at)
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.claimNew(s, plenty) // prepares the statements of the claim
+	writer, err := table.connect().Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	exec := func(sql string) {
+		t.Helper()
+		if _, err := writer.Exec(t.Context(), sql); err != nil {
+			t.Fatal(err)
+		}
+	}
+	exec("lock table outbox.events") // so that the claim waits after its now() and before its snapshot
+	claimed := make(chan []int64, 1)
+	go func() {
+		first, _ := table.claimNew(s, plenty)
+		claimed <- sequences(first.Events)
+	}()
+	table.eventually("the claim waits", func() bool {
+		return one[bool](table, "select exists (select from pg_locks where not granted and relation = 'outbox.events'::regclass)")
+	})
+	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, created_at, available_at)
 				select 'test', '1', 'test.event', '{}', at, at from `
-			// As if inserted by a transaction that began after the claim's. The time is in the future, because a claim that has waited for
-			// half a second begins again, with a later now().
-			exec(insert + "(select clock_timestamp() + interval '1 minute' as at) later")
-			exec(insert + "now() at")
-			exec("commit")
-			got := <-claimed
-			next, _ := claim(table, s)
-			if got = append(got, sequences(next.Events)...); !slices.Equal(got, []int64{1, 2}) {
-				t.Errorf("claimed %v, want 1 and 2", got)
-			}
-		})
+	// As if inserted by a transaction that began after the claim's. The time is in the future, because a claim that has waited for
+	// half a second begins again, with a later now().
+	exec(insert + "(select clock_timestamp() + interval '1 minute' as at) later")
+	exec(insert + "now() at")
+	exec("commit")
+	got := <-claimed
+	next, _ := table.claimNew(s, plenty)
+	if got = append(got, sequences(next.Events)...); !slices.Equal(got, []int64{1, 2}) {
+		t.Errorf("claimed %v, want 1 and 2", got)
 	}
 }
 
@@ -128,11 +115,7 @@ func TestEveryCommitIsClaimedWithoutAScan(t *testing.T) {
 	var claimed sync.Map
 	count := func(s *Scanner) (n int) {
 		limit := Limit{Events: 1 + rand.IntN(20), Bytes: 1 << 20}
-		look := func() (Claim, DatabaseState, error) { return s.ClaimFresh(t.Context(), false, limit) }
-		if rand.IntN(2) == 0 {
-			look = func() (Claim, DatabaseState, error) { return s.ClaimNotified(t.Context(), limit) }
-		}
-		claim, _, err := look()
+		claim, _, err := s.ClaimNew(t.Context(), false, limit)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -222,27 +205,9 @@ func TestClaimKeepsItsLimits(t *testing.T) {
 		{Limit{Events: 10, Bytes: 10}, 1, false},
 		{Limit{Events: 10, Bytes: 10}, 0, false},
 	} {
-		claim, _ := table.claimFresh(s, step.limit)
+		claim, _ := table.claimNew(s, step.limit)
 		if len(claim.Events) != step.want || claim.More != step.cut {
 			t.Errorf("%+v: %d events, cut %t; want %d, %t", step.limit, len(claim.Events), claim.More, step.want, step.cut)
-		}
-	}
-}
-
-// Two large events may exceed the limit of bytes.
-func TestNotifiedClaimKeepsItsLimits(t *testing.T) {
-	t.Parallel()
-	table := newTable(t)
-	s := table.scanner(defaults())
-	table.insert(3)
-	for _, step := range []struct {
-		bytes int64
-		want  int
-		cut   bool
-	}{{1, 1, true}, {1 << 20, 2, true}, {1, 0, false}} {
-		claim, _, err := s.ClaimNotified(t.Context(), Limit{Events: 10, Bytes: step.bytes})
-		if err != nil || len(claim.Events) != step.want || claim.More != step.cut {
-			t.Errorf("%d bytes: %d events, cut %t, %v; want %d, %t", step.bytes, len(claim.Events), claim.More, err, step.want, step.cut)
 		}
 	}
 }
@@ -252,12 +217,12 @@ func TestSequenceThatBeginsBelowItsEventsIsNoticed(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
 	s := table.scanner(defaults())
-	table.claimFresh(s, plenty) // connects
+	table.claimNew(s, plenty) // connects
 	table.exec(`insert into outbox.events (sequence, aggregate_type, aggregate_id, event_type, payload)
 		overriding system value values (1000, 'test', '1', 'copied', '{}')`)
 	var claimed []int64
 	for range 4 {
-		claim, _ := table.claimFresh(s, plenty)
+		claim, _ := table.claimNew(s, plenty)
 		claimed = append(claimed, sequences(claim.Events)...)
 		table.insert(1)
 	}
@@ -292,7 +257,7 @@ func TestClaimedColumnsWithEachTypeOfPayload(t *testing.T) {
 			table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange)
 				values ('order', '17', 'order.placed', ` + value + `, null, null, null, null),
 				('order', '17', 'order.placed', ` + value + `, 'x/y', '{"traceparent": "00-1"}', 'key', '')`)
-			claim, _ := table.claimFresh(s, plenty)
+			claim, _ := table.claimNew(s, plenty)
 			if len(claim.Events) != 2 {
 				t.Fatalf("claimed %d", len(claim.Events))
 			}
@@ -326,7 +291,7 @@ func TestLostConnectionIsAnError(t *testing.T) {
 	through.url = proxy.URL
 	s := through.scanner(defaults())
 	for name, statement := range map[string]func() error{
-		"fresh": func() error { _, _, err := s.ClaimFresh(t.Context(), false, plenty); return err },
+		"fresh": func() error { _, _, err := s.ClaimNew(t.Context(), false, plenty); return err },
 		"due":   func() error { _, _, err := s.ClaimDue(t.Context(), false, plenty); return err },
 		"mark": func() error {
 			_, err := s.Mark(t.Context(), []event.Mark{{Status: event.Published}})

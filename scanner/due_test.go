@@ -1,6 +1,7 @@
 package scanner
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -11,34 +12,29 @@ func TestScheduledEventsWaitForTheirTime(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(1, "available_at", "now() + interval '1 hour'")
 	table.insert(2, "available_at", "now() + interval '300 milliseconds'")
-	claim, look := table.claimFresh(s, plenty)
-	if len(claim.Events) != 0 || look.NextDue == nil || *look.NextDue > 300*time.Millisecond {
-		t.Fatalf("%d events, the next in %v", len(claim.Events), look.NextDue)
+	claim, look := table.claimNew(s, plenty)
+	claimed := len(claim.Events) // on a busy machine their time may have come
+	if claimed < 2 && (look.NextDue == nil || *look.NextDue > 300*time.Millisecond) {
+		t.Fatalf("%d events, the next in %v", claimed, look.NextDue)
 	}
 	table.eventually("the two are due", func() bool {
-		due := table.claimDue(s, false)
-		if len(due.Events) == 2 {
-			claim = due
-		} else if len(due.Events) != 0 {
-			t.Fatalf("claimed %d", len(due.Events))
-		}
-		return len(due.Events) == 2
+		claimed += len(table.claimDue(s, false).Events)
+		return claimed == 2
 	})
 	if early := one[bool](table, `select bool_or(claim_expires_at - interval '1 minute' < created_at + interval '300 milliseconds')
 		from outbox.events where status = 'PUBLISHING'`); early {
 		t.Error("claimed before they were due")
 	}
-	if _, look := table.claimFresh(s, plenty); look.NextDue == nil || *look.NextDue < 10*time.Second {
+	if _, look := table.claimNew(s, plenty); look.NextDue == nil || *look.NextDue < 10*time.Second {
 		t.Errorf("the next is due in %v, though the two are claimed and the third is an hour away", look.NextDue)
 	}
 }
 
-// A service may set available_at to the time of its own clock, and commit much later. If its transaction has very many savepoints, the frontier
-// does not move meanwhile.
+// A transaction may schedule an event, and commit after its time. If it has very many savepoints, the frontier does not move meanwhile.
 func TestLateCommitOfWhatWasDueIsClaimedWithoutAScan(t *testing.T) {
 	t.Parallel()
-	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, available_at)
-		values ('test', '1', 'late', '{}', clock_timestamp());`
+	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, waits_for, available_at)
+		values ('test', '1', 'late', '{}', 'time', clock_timestamp());`
 	for _, test := range []struct {
 		name, statement string
 		events          int
@@ -51,7 +47,7 @@ func TestLateCommitOfWhatWasDueIsClaimedWithoutAScan(t *testing.T) {
 			t.Parallel()
 			table := newTable(t)
 			s := table.scanner(defaults())
-			table.claimFresh(s, plenty)
+			table.claimNew(s, plenty)
 			late, err := table.connect().Begin(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -60,16 +56,15 @@ func TestLateCommitOfWhatWasDueIsClaimedWithoutAScan(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 3 {
-				if _, state := table.claimFresh(s, plenty); state.NextDue != nil {
+				if _, state := table.claimNew(s, plenty); state.NextDue != nil {
 					t.Fatalf("the next is due in %s", state.NextDue)
 				}
-				time.Sleep(lookbackMargin/2 + 100*time.Millisecond) // so that the commit is later than the margin allows for
 			}
 			if err := late.Commit(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			table.insert(1) // a new event with a notification must not hide the late ones
-			if _, state, err := s.ClaimNotified(t.Context(), plenty); err != nil || state.NextDue == nil || *state.NextDue > 0 {
+			if _, state, err := s.ClaimNew(t.Context(), false, plenty); err != nil || state.NextDue == nil || *state.NextDue > 0 {
 				t.Errorf("the next is due in %v after the commit, want now; %v", state.NextDue, err)
 			}
 			if claim := table.claimDue(s, false); len(claim.Events) != test.events {
@@ -85,11 +80,12 @@ func TestEventForTheYear9999HidesNothing(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(1, "available_at", "'9999-12-31'")
-	if _, state := table.claimFresh(s, plenty); state.NextDue == nil || *state.NextDue < 24*time.Hour {
+	table.insert(1, "available_at", "'infinity'")
+	if _, state := table.claimNew(s, plenty); state.NextDue != nil && *state.NextDue < 24*time.Hour {
 		t.Errorf("the next is due in %v", state.NextDue)
 	}
-	table.insert(1, "available_at", "clock_timestamp()")
-	if _, state := table.claimFresh(s, plenty); state.NextDue == nil || *state.NextDue > 0 {
+	table.insertDue(1)
+	if _, state := table.claimNew(s, plenty); state.NextDue == nil || *state.NextDue > 0 {
 		t.Errorf("the next is due in %v, want now", state.NextDue)
 	}
 	if claim := table.claimDue(s, false); len(claim.Events) != 1 {
@@ -97,14 +93,24 @@ func TestEventForTheYear9999HidesNothing(t *testing.T) {
 	}
 }
 
-// The result of a claim may take a minute to arrive. The next claim must still find events that were due when PostgreSQL produced the
-// result.
-func TestSlowAnswerPassesNothingThatIsDue(t *testing.T) {
-	s := &Scanner{frontier: newFrontier()}
-	const took = time.Minute
-	now := 0.0
-	s.advanceFrontiers(&Claim{}, time.Now().Add(-took), &pollRow{snapshot: snapshot{xmin: 1, xmax: 1}, secondsUntilDue: &now})
-	if lookback := s.dueFrontier.lookback(); lookback < took.Seconds() {
-		t.Errorf("the next claim looks back %.0f s, want %s at least", lookback, took)
+// ORMs set available_at to the time of their own clock, which is after the begin of the transaction.
+func TestProducersOwnNowIsNoSchedule(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	table.insert(3, "available_at", "clock_timestamp()")
+	if claim, _ := table.claimNew(table.scanner(defaults()), plenty); len(claim.Events) != 3 {
+		t.Errorf("%d of 3 events were claimed as new ones", len(claim.Events))
+	}
+}
+
+func TestScheduleHoldsWithoutTriggers(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.exec("alter table outbox.events disable trigger user")
+	table.insert(1, "ordering_key", "'a'", "available_at", "now() + interval '1 hour'")
+	table.insert(1, "ordering_key", "'a'")
+	if got := table.publishAll(s); !slices.Equal(got, []int64{2}) {
+		t.Errorf("published %v, want only the event that is not scheduled", got)
 	}
 }

@@ -34,7 +34,7 @@ func TestTextWithoutEncodingArrivesAsItIs(t *testing.T) {
 	table := tableWithEncoding(t, "SQL_ASCII")
 	s := table.scanner(defaults())
 	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('t', '1', 'a', convert_from('\x2252656ee922','SQL_ASCII')::json)`)
-	if claim, _ := table.claimFresh(s, plenty); len(claim.Events) != 1 || string(claim.Events[0].Payload) != "\"Ren\xe9\"" {
+	if claim, _ := table.claimNew(s, plenty); len(claim.Events) != 1 || string(claim.Events[0].Payload) != "\"Ren\xe9\"" {
 		t.Errorf("claimed %+v", claim.Events)
 	}
 }
@@ -45,15 +45,15 @@ func TestErrorsAreKeptInAnyEncoding(t *testing.T) {
 	table := tableWithEncoding(t, "LATIN1")
 	s := table.scanner(defaults())
 	table.insert(1)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	const reason = `no queue is bound to exchange "заказы"`
-	if left := table.mark(s, claim, event.Mark{Status: event.Pending, Delay: time.Hour, Error: reason, Verdict: event.Nacked}); left != 0 {
+	if left := table.mark(s, claim, event.Mark{Status: event.Pending, Delay: time.Hour, Error: reason, Verdict: event.Nacked, Destination: "x/y"}); left != 0 {
 		t.Errorf("%d not written back", left)
 	}
 	if kept := one[string](table, "select last_error from outbox.events"); kept != `no queue is bound to exchange "??????"` {
 		t.Errorf("kept %s", kept)
 	}
-	if n, err := s.RetryWaiting(t.Context(), event.WaitingFilter{Error: reason, Limit: 10}, 2*time.Hour); n != 1 || err != nil {
+	if n, err := s.RetryWaiting(t.Context(), event.WaitingFilter{Destination: "x/y", Limit: 10}); n != 1 || err != nil {
 		t.Errorf("%d made due, %v", n, err)
 	}
 }

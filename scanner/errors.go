@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// isOutage reports whether err looks like an outage of the database, and not like a problem with one event. This is only a first guess: if
-// the same statement succeeds for other events, it was no outage. Appendix A of PostgreSQL's manual lists the error codes.
+// isOutage reports whether err looks like an outage of the database, and not like a problem with one event. Appendix A of
+// PostgreSQL's manual lists the error codes.
 func isOutage(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting || severity(pg) != "ERROR" {
@@ -24,17 +24,6 @@ func isOutage(err error) bool {
 	}
 	class := pg.Code[:min(len(pg.Code), 2)]
 	return class == "08" || class == "40" || class == "57" // connection, transaction rolled back, operator intervention
-}
-
-// maxLostConnections is the number of failures in a row after which a lost connection no longer counts as an outage. After so many failures
-// an event may be the cause, for example because reading its damaged row crashes the server's process.
-const maxLostConnections = 3
-
-// mayBeCausedByEvent reports whether err is a lost connection that an event may have caused. failures is the number of calls that have
-// failed in a row. If it is lower than maxLostConnections, an outage is more likely, and the result is false.
-func mayBeCausedByEvent(err error, failures int) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return failures >= maxLostConnections && (!ok || severity(pg) != "ERROR")
 }
 
 // severity returns ERROR, FATAL or PANIC. It prefers SeverityUnlocalized, because Severity is in the server's language (lc_messages). But

@@ -1,34 +1,65 @@
 package scanner
 
-import "time"
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
 
 // frontier is the sequence number up to which claims have searched the index of new events. The next claim continues there, so that it does
 // not read the same index entries again. But transactions that are still open may later commit events below the frontier. So the struct
 // also contains these transactions.
 //
 // This works because of two facts. A transaction gets its id before its first sequence number (see the order of the columns in
-// sql/migration/001_events.sql), and sequence numbers only grow. So if a transaction had not begun when a claim took its snapshot, all its
+// sql/migration/001_schema.sql), and sequence numbers only grow. So if a transaction had not begun when a claim took its snapshot, all its
 // events get higher sequence numbers than those that were assigned before that snapshot.
 //
 // A claim therefore moves the frontier above all events that it saw. It also remembers each transaction that may be open, with the lowest
 // sequence number that this transaction can still commit. The first claim whose snapshot shows that the transaction has ended starts from
 // that number. So a transaction that is open for hours costs an entry in a map, but does not slow down claims.
 //
-// The two facts do not hold if somebody sets the sequence column, if the sequence has a cache or was set back, or if a standby was promoted
-// that had not received everything. Then only a claim from the start of the index finds the events below the frontier.
+// The same works for the index of due events, with times instead of sequence numbers: a transaction gets its id before it reads the clock,
+// and never makes an event due in the past.
+//
+// The facts do not hold if somebody changes these columns by hand, if the sequence has a cache, if the sequence or the clock was set back,
+// or if a standby was promoted that had not received everything. Then only a claim from the start of the indexes finds the events.
+//
+// The zero value searches from the start. A copy stays valid, because the map is replaced and never changed.
 type frontier struct {
 	nextSequence     int64                      // sequence number from which the next claim searches
+	oldest           int64                      // lowest sequence number in the index of new events, which also contains them while they are claimed
+	claimedEnd       int64                      // new events with this or a higher sequence number are probably not claimed yet
+	due              timePosition               // first position in the index of due events
 	openTransactions map[uint64]openTransaction // the transactions that may still be open, by their ids (xid)
-	lastClaimAt      time.Time                  // when the last claim began that moved the frontier
+	polledAt         time.Time                  // when the last claim began that moved the frontier
 
 	assignedBeforeSnapshot int64 // highest sequence number that was certainly assigned before the snapshot of the last claim
 	lastAssigned           int64 // highest value that a claim has read from the sequence; it may have been assigned after the snapshot
 }
 
+// timePosition is a position in an index on a time and the sequence number.
+type timePosition struct {
+	time     time.Time
+	sequence int64
+}
+
 // openTransaction says where to search for the events of a transaction after it has ended.
 type openTransaction struct {
 	lowestSequence int64     // lowest sequence number that its new events can have
-	earliestDue    time.Time // earliest time at which events can be due that it schedules or redelivers: when the last claim before it began
+	earliestDue    time.Time // earliest time at which its other events can be due
+}
+
+// poll describes the database at the time of a claim of new events, and what the claim did.
+type poll struct {
+	now            time.Time
+	snapshot       snapshot
+	aboveXmax      int64        // number of open transactions that the snapshot does not list, because their ids are at or above its xmax
+	lastSequence   int64        // last sequence number that was assigned to an event; 0 if there is none
+	oldest         int64        // lowest sequence number in the index of new events; 0 if there is none
+	due            timePosition // first event in the index of due events; zero if there is none
+	highestChanged int64        // highest sequence number of the events that the claim changed; 0 if there are none
+	limited        bool         // whether the claim may have left events, because its limit was reached
 }
 
 // snapshot tells which transactions had ended at one moment. All transactions with an id below xmin had ended. All with an id at or above
@@ -38,28 +69,36 @@ type snapshot struct {
 	openXIDs   []uint64
 }
 
-func newFrontier() frontier { return frontier{openTransactions: map[uint64]openTransaction{}} }
-
-// searchStarts returns the ids of the transactions that may still be open. For each of them it also returns where the next claim has to
-// start its search if the transaction has ended by then: the lowest sequence number of its events, and the highest number of seconds for
-// which they can have been due.
-func (f *frontier) searchStarts() (xids []uint64, lowestSequences []int64, lookbacks []float64) {
-	xids, lowestSequences, lookbacks = []uint64{}, []int64{}, []float64{} // pgx would send nil as NULL
-	for xid, t := range f.openTransactions {
-		xids, lowestSequences, lookbacks = append(xids, xid), append(lowestSequences, t.lowestSequence), append(lookbacks, lookbackSince(t.earliestDue))
+// parseSnapshot reads the text of a pg_snapshot, such as 10:20:10,14,15.
+func parseSnapshot(text string) (snapshot, error) {
+	var xids []uint64
+	for field := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ':' || r == ',' }) {
+		xid, err := strconv.ParseUint(field, 10, 64)
+		if err != nil {
+			return snapshot{}, fmt.Errorf("reading the snapshot: %w", err)
+		}
+		xids = append(xids, xid)
 	}
-	return xids, lowestSequences, lookbacks
+	if len(xids) < 2 {
+		return snapshot{}, fmt.Errorf("snapshot %q lacks xmin or xmax", text)
+	}
+	return snapshot{xmin: xids[0], xmax: xids[1], openXIDs: xids[2:]}, nil
 }
 
-// hasLongTransaction reports whether a transaction may have been open for longer than lookbackMargin. If so, the result of
-// dueFrontier.lookback may be too short to find its events, and the next claim also needs the result of searchStarts.
-func (f *frontier) hasLongTransaction() bool {
-	for _, t := range f.openTransactions {
-		if time.Since(t.earliestDue) > lookbackMargin {
-			return true
-		}
+// withOpenTransactions adds the transactions that may still be open to args, each with the positions from which to search if it has ended.
+func (f *frontier) withOpenTransactions(args namedArgs) namedArgs {
+	xids, sequences, times := []uint64{}, []int64{}, []time.Time{} // pgx would send nil as NULL
+	for xid, t := range f.openTransactions {
+		xids, sequences, times = append(xids, xid), append(sequences, t.lowestSequence), append(times, t.earliestDue)
 	}
-	return false
+	args["open_xids"], args["open_sequences"], args["open_times"] = xids, sequences, times
+	return args
+}
+
+// withDue adds the position to args from which to search the index of due events.
+func (f *frontier) withDue(args namedArgs) namedArgs {
+	args["due_from"], args["due_sequence"] = f.due.time, f.due.sequence
+	return args
 }
 
 // lowestSequence returns the lowest sequence number at which a new event may still appear. It is below the frontier while a transaction is
@@ -76,47 +115,53 @@ func (f *frontier) lowestSequence() int64 {
 // there are more, the frontier does not move. This happens only if a transaction has that many savepoints, because each has an id.
 const maxTransactionsAboveXmax = 1000
 
-// advance moves the frontier after a claim. Its parameters describe the claim:
-//   - claimedAt is when it began.
-//   - snap tells which transactions had ended.
-//   - transactionsAboveXmax is the number of open transactions that snap does not list, because their ids are at or above its xmax.
-//   - lastSequence is the last sequence number that was assigned to an event, or 0 if it was not read.
-//   - highestClaimed is the highest sequence number of the claimed events, or 0 if there are none.
-//   - limited is true if the claim may have left events unclaimed, because its limit was reached.
-func (f *frontier) advance(claimedAt time.Time, snap snapshot, transactionsAboveXmax, lastSequence, highestClaimed int64, limited bool) {
-	if transactionsAboveXmax > maxTransactionsAboveXmax {
-		return
+// isAheadOf reports whether the sequence or the clock is lower in p than an earlier claim has seen it. This happens after `truncate ...
+// restart identity`, or if events were copied into the table without setting the sequence.
+func (f *frontier) isAheadOf(p *poll) bool {
+	return p.lastSequence > 0 && p.lastSequence < max(f.lastAssigned, f.assignedBeforeSnapshot) || p.now.Before(f.polledAt)
+}
+
+// after returns the frontier after a claim of new events.
+func (f *frontier) after(p *poll) frontier {
+	next := *f
+	if p.aboveXmax <= maxTransactionsAboveXmax {
+		next.openTransactions, next.polledAt = f.openAfter(p), p.now
+		next.assignedBeforeSnapshot = max(f.assignedBeforeSnapshot, f.lastAssigned, p.highestChanged)
+		next.lastAssigned = max(f.lastAssigned, p.lastSequence)
+		next.nextSequence = next.assignedBeforeSnapshot + 1
+		if p.limited {
+			next.nextSequence = p.highestChanged + 1
+		}
+		next.oldest, next.due = next.nextSequence, timePosition{time: p.now}
 	}
-	openTransactions := make(map[uint64]openTransaction, len(snap.openXIDs)+int(transactionsAboveXmax))
+	if p.oldest > 0 {
+		next.oldest = min(next.oldest, p.oldest)
+	}
+	if !p.due.time.IsZero() && p.due.time.Before(next.due.time) {
+		next.due = p.due
+	}
+	next.claimedEnd = max(next.nextSequence, p.highestChanged+1)
+	if !p.limited { // other relays have claimed the rest
+		next.claimedEnd = max(next.claimedEnd, p.lastSequence+1, p.oldest+maxExpired) // oldest is higher if the sequence was set back
+	}
+	return next
+}
+
+// openAfter returns the transactions that may still be open after a claim.
+func (f *frontier) openAfter(p *poll) map[uint64]openTransaction {
+	open := map[uint64]openTransaction{}
 	remember := func(xid uint64) {
 		t, known := f.openTransactions[xid]
 		if !known { // the transaction began after the snapshot of the previous claim
-			t = openTransaction{f.assignedBeforeSnapshot + 1, f.lastClaimAt}
+			t = openTransaction{f.assignedBeforeSnapshot + 1, f.polledAt}
 		}
-		openTransactions[xid] = t
+		open[xid] = t
 	}
-	for _, xid := range snap.openXIDs {
+	for _, xid := range p.snapshot.openXIDs {
 		remember(xid)
 	}
-	for xid := snap.xmax; xid < snap.xmax+uint64(max(transactionsAboveXmax, 0)); xid++ {
-		remember(xid)
+	for i := range uint64(max(p.aboveXmax, 0)) {
+		remember(p.snapshot.xmax + i)
 	}
-	f.openTransactions, f.lastClaimAt = openTransactions, claimedAt
-	f.assignedBeforeSnapshot = max(f.assignedBeforeSnapshot, f.lastAssigned, highestClaimed)
-	f.lastAssigned = max(f.lastAssigned, lastSequence)
-	if limited {
-		f.nextSequence = highestClaimed + 1
-	} else {
-		f.nextSequence = f.assignedBeforeSnapshot + 1
-	}
-}
-
-// claimedEnd returns the sequence number at which a search for events that relays have claimed can end. If the last claim took as many
-// events as it was allowed to (limited), this is the frontier, because later events still wait for a relay. Otherwise the search has to
-// include the latest events, because another relay may have claimed them already.
-func (f *frontier) claimedEnd(limited bool) int64 {
-	if limited {
-		return f.nextSequence
-	}
-	return max(f.nextSequence, f.lastAssigned+1)
+	return open
 }

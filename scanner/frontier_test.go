@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 )
 
 func TestFrontierAdvances(t *testing.T) {
@@ -62,9 +61,9 @@ func TestFrontierAdvances(t *testing.T) {
 		{"a look that was cut short passes only what it claimed", []look{{last: 9, claimed: 5, cut: true}, {last: 9, claimed: 7, cut: true}}, 8, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f := newFrontier()
+			f := frontier{}
 			for _, l := range test.looks {
-				f.advance(time.Now(), l.snapshot, l.begun, l.last, l.claimed, l.cut)
+				f = f.after(&poll{snapshot: l.snapshot, aboveXmax: l.begun, lastSequence: l.last, highestChanged: l.claimed, limited: l.cut})
 			}
 			if f.nextSequence != test.next {
 				t.Errorf("the next claim starts at %d, want %d", f.nextSequence, test.next)
@@ -87,7 +86,7 @@ func TestFrontierPassesNothingThatIsVisible(t *testing.T) {
 	for seed := range uint64(500) {
 		m := &model{random: rand.New(rand.NewPCG(seed, 0)), nextXid: 3, lastEnded: 2, rows: map[int64]*row{}}
 		for range 1 + m.random.IntN(3) {
-			m.relays = append(m.relays, &modelRelay{frontier: newFrontier()})
+			m.relays = append(m.relays, &modelRelay{frontier: frontier{}})
 		}
 		for range 300 {
 			m.step()
@@ -142,7 +141,6 @@ type modelLook struct {
 	limit    int
 	begun    int64
 	last     int64
-	few      bool // whether this is a claim of ClaimNotified, and not of ClaimFresh
 }
 
 func (m *model) step() {
@@ -181,7 +179,7 @@ func (m *model) end(i int) {
 }
 
 // begin starts a claim. It takes a snapshot as PostgreSQL's GetSnapshotData does: xmax is one above the highest transaction id that has
-// ended. It determines the start as statement/claim_fresh.sql does.
+// ended. It determines the start as statement/claim_new.sql does.
 func (m *model) begin(r *modelRelay) {
 	xmax := m.lastEnded + 1
 	look := &modelLook{snapshot: snapshot{xmin: xmax, xmax: xmax}, start: r.frontier.nextSequence, limit: 1 + m.random.IntN(6)}
@@ -197,14 +195,10 @@ func (m *model) begin(r *modelRelay) {
 		}
 	}
 	slices.Sort(look.visible)
-	xids, positions, _ := r.frontier.searchStarts()
-	for i, xid := range xids {
+	for xid, open := range r.frontier.openTransactions {
 		if xid < xmax && !slices.Contains(look.snapshot.openXIDs, xid) {
-			look.start = min(look.start, positions[i])
+			look.start = min(look.start, open.lowestSequence)
 		}
-	}
-	if look.few = m.random.IntN(3) == 0; look.few { // statement/claim_notified.sql does not check which transactions have ended
-		look.start, look.limit = r.frontier.lowestSequence(), MaxQuickClaim
 	}
 	look.begun, look.last = int64(m.nextXid-xmax), m.sequence
 	r.look = look
@@ -236,14 +230,8 @@ func (m *model) finish(r *modelRelay) {
 		m.lastEnded = m.nextXid
 		m.nextXid++
 	}
-	if look.few {
-		if n == 0 {
-			return // claim_notified.sql returns no row if it claims nothing
-		}
-		look.last = 0
-	}
 	cut := n == look.limit
-	r.frontier.advance(time.Now(), look.snapshot, look.begun, look.last, claimed, cut)
+	r.frontier = r.frontier.after(&poll{snapshot: look.snapshot, aboveXmax: look.begun, lastSequence: look.last, highestChanged: claimed, limited: cut})
 	for _, sequence := range look.visible {
 		if !m.rows[sequence].claimed && (!cut || sequence < r.frontier.nextSequence) {
 			m.problem = fmt.Sprintf("a look saw event %d, did not claim it, and goes on at %d", sequence, r.frontier.nextSequence)

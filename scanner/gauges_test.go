@@ -25,8 +25,8 @@ func TestGauges(t *testing.T) {
 	}
 	table.insert(1000)
 	table.exec(`update outbox.events set status = 'PUBLISHED', published_at = now() where sequence <= 500`)
-	table.exec(`update outbox.events set status = 'DEAD', available_at = 'infinity' where sequence = 501`)
-	table.exec(`update outbox.events set status = 'FAILED', created_at = created_at - interval '10 hours', available_at = now() - interval '1 hour' where sequence = 502`)
+	table.exec(`update outbox.events set status = 'DEAD' where sequence = 501`)
+	table.exec(`update outbox.events set status = 'FAILED', waits_for = 'time', created_at = created_at - interval '10 hours', available_at = now() - interval '1 hour' where sequence = 502`)
 	table.exec(`update outbox.events set status = 'PUBLISHING', created_at = created_at - interval '1 hour', available_at = created_at - interval '1 hour' where sequence = 503`)
 	table.exec("analyze outbox.events")
 	g := gauges()
@@ -41,11 +41,13 @@ func TestGauges(t *testing.T) {
 		t.Errorf("oldest pending: %v, want an hour: the one that is ten hours old was not due before", g.OldestPendingAgeSeconds)
 	}
 	// An event that a full queue rejects becomes due again and again. Its age counts from when it could first be sent.
-	table.exec(`update outbox.events set created_at = created_at - interval '3 hours', available_at = now() + interval '1 second', last_error = 'full' where sequence = 504`)
-	table.exec(`update outbox.events set created_at = created_at - interval '9 hours', available_at = now() + interval '1 second' where sequence = 505`) // scheduled
+	table.exec(`update outbox.events set created_at = created_at - interval '3 hours', available_at = now() + interval '1 second', waits_for = 'destination' where sequence = 504`)
+	table.exec(`update outbox.events set created_at = created_at - interval '9 hours', available_at = now() + interval '1 hour', due_at = now() + interval '1 hour', waits_for = 'time' where sequence = 505`) // scheduled
 	if g = gauges(); g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3*3600 || *g.OldestPendingAgeSeconds > 4*3600 {
 		t.Errorf("oldest pending: %v, want three hours, as RabbitMQ did not take it", g.OldestPendingAgeSeconds)
 	}
+	const maxCounted = 2000
+	s.maxCounted = maxCounted
 	table.insert(maxCounted)
 	table.exec("analyze outbox.events")
 	if got := gauges().Events[event.Pending]; got < maxCounted+400 || got > maxCounted+600 {
@@ -63,5 +65,24 @@ func TestGauges(t *testing.T) {
 	}
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestGaugesKnowHeldEvents(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	const keys = 2*sweepSize + 1
+	table.insert(keys, "ordering_key", "n")
+	first, _ := table.claimNew(s, plenty)
+	table.mark(s, first, event.Mark{Status: event.Dead})
+	table.insert(keys, "ordering_key", "n")
+	table.insert(1000, "ordering_key", "7")
+	table.claimNew(s, plenty)
+	table.exec("update outbox.events set created_at = now() - interval '1 hour' where ordering_key = '7'")
+	table.sweep(s)
+	g, err := s.ReadGauges(t.Context())
+	if err != nil || g.KeysHeldByDead != keys || g.Events[event.Pending] != keys+1000 || g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3600 {
+		t.Errorf("%+v, %v; want %d keys, 1000 more events, and an hour", g, err, keys)
 	}
 }

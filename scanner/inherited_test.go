@@ -24,7 +24,7 @@ func TestInheritedRowsAreNoEvents(t *testing.T) {
 		t.Errorf("gauges %+v, %v; want no waiting event", gauges, err)
 	}
 	table.insert(100)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	if len(claim.Events) != 100 || claim.Events[0].Type != "test.event" {
 		t.Errorf("claimed %d events, want the 100 of the outbox", len(claim.Events))
 	}

@@ -18,7 +18,7 @@ func TestEventThatKillsItsRelayEndsDead(t *testing.T) {
 	o.Lease, o.MaxAttempts = 50*time.Millisecond, 4
 	s := table.scanner(o)
 	table.insert(10)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	poison := claim.Events[3].ID
 	var alone bool
 	for crashes := 1; ; crashes++ {
@@ -62,16 +62,15 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
 	s := table.scanner(defaults())
-	table.insert(1, "available_at", "now() + interval '1 millisecond'")
+	table.insertDue(1)
 	table.insert(2)
-	fresh, _ := table.claimFresh(s, plenty)
+	fresh, _ := table.claimNew(s, plenty)
 	var due Claim
 	table.eventually("the scheduled one is due", func() bool {
 		due = table.claimDue(s, false)
 		return len(due.Events) == 1
 	})
-	table.exec(`update outbox.events set claim_expires_at = now(),
-		available_at = case when available_at > created_at then now() else available_at end`)
+	table.exec(`update outbox.events set claim_expires_at = now()`)
 	if err := s.RenewLeases(t.Context(), []ClaimedEvent{{due.Events[0].ID, due.ID}, {fresh.Events[0].ID, fresh.ID}}); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +93,7 @@ func TestRenewingWaitsForNobody(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(2)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	tx, err := table.pool.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -122,15 +121,15 @@ func TestExpiredLeaseIsDueAtOnce(t *testing.T) {
 	o.Lease = time.Millisecond
 	dead, alive := table.scanner(o), table.scanner(defaults())
 	table.insert(3)
-	table.claimFresh(dead, plenty)
+	table.claimNew(dead, plenty)
 	table.insert(1)
-	table.claimFresh(alive, plenty)
+	table.claimNew(alive, plenty)
 	var expired []ExpiredEvent
 	table.eventually("the dead relay's leases end", func() bool {
 		expired = append(expired, table.expireLeases(alive)...)
 		return len(expired) == 3
 	})
-	_, look := table.claimFresh(alive, plenty)
+	_, look := table.claimNew(alive, plenty)
 	if look.NextDue == nil || *look.NextDue > 0 {
 		t.Errorf("the next is due in %v, want now", look.NextDue)
 	}
@@ -147,8 +146,8 @@ func TestExpiredLeaseIsSeenAfterOneLook(t *testing.T) {
 	o.Lease = time.Millisecond
 	dead, alive := table.scanner(o), table.scanner(defaults())
 	table.insert(3)
-	table.claimFresh(dead, plenty)
-	table.claimFresh(alive, plenty)
+	table.claimNew(dead, plenty)
+	table.claimNew(alive, plenty)
 	var expired []ExpiredEvent
 	table.eventually("the dead relay's leases end", func() bool {
 		expired = append(expired, table.expireLeases(alive)...)

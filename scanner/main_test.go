@@ -92,6 +92,12 @@ func (t *table) insert(n int, columnsAndValues ...string) {
 		select 'test', n::text, 'test.event', '{}'`+values+` from generate_series(1, $1) n`, n)
 }
 
+// insertDue inserts n events that were scheduled, and whose time has come.
+func (t *table) insertDue(n int, columnsAndValues ...string) {
+	t.tb.Helper()
+	t.insert(n, append(columnsAndValues, "waits_for", "'time'", "due_at", "now()", "ordered_from", "now()")...)
+}
+
 // one returns the result of a query with one row and one column.
 func one[T any](t *table, sql string, args ...any) (value T) {
 	t.tb.Helper()
@@ -109,9 +115,9 @@ func (t *table) eventually(what string, is func() bool) {
 
 var plenty = Limit{Events: 10_000, Bytes: 1 << 30}
 
-func (t *table) claimFresh(s *Scanner, limit Limit) (Claim, DatabaseState) {
+func (t *table) claimNew(s *Scanner, limit Limit) (Claim, DatabaseState) {
 	t.tb.Helper()
-	claim, look, err := s.ClaimFresh(t.tb.Context(), false, limit)
+	claim, look, err := s.ClaimNew(t.tb.Context(), false, limit)
 	if err != nil {
 		t.tb.Fatal(err)
 	}

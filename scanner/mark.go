@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,7 +22,7 @@ var ErrLeaseLost = errors.New("lease lost")
 // that was not changed: ErrLeaseLost, or the reason why the database refuses to change its row. MarkRefused retries the events that the
 // database refuses to change. If Mark returns an error, the caller may repeat the call.
 func (s *Scanner) Mark(ctx context.Context, marks []event.Mark) (unmarked map[uuid.UUID]error, err error) {
-	call := markCall{scanner: s, failedCalls: int(s.failedMarks.Load()), unmarked: map[uuid.UUID]error{}}
+	call := markCall{scanner: s, unmarked: map[uuid.UUID]error{}}
 	published, others := s.splitPublished(marks)
 	// Begin with the published events, so that they do not have to wait if the database refuses to change one of the others.
 	if err = call.bisect(ctx, published, call.markPublished); err == nil {
@@ -31,10 +32,8 @@ func (s *Scanner) Mark(ctx context.Context, marks []event.Mark) (unmarked map[uu
 		err = call.keepForRetry(marks)
 	}
 	if err != nil {
-		s.failedMarks.Add(1)
 		return nil, fmt.Errorf("marking %d events: %w", len(marks), err)
 	}
-	s.failedMarks.Store(0)
 	return call.unmarked, nil
 }
 
@@ -60,9 +59,8 @@ func (s *Scanner) splitPublished(marks []event.Mark) (published, others []event.
 
 // markCall is the state of one call of Mark.
 type markCall struct {
-	scanner     *Scanner
-	failedCalls int                 // number of calls of Mark that have failed since the last successful one
-	unmarked    map[uuid.UUID]error // why an event was not changed, by the id of the event: ErrLeaseLost, or the error of the database
+	scanner  *Scanner
+	unmarked map[uuid.UUID]error // why an event was not changed, by the id of the event: ErrLeaseLost, or the error of the database
 }
 
 // markFunc writes the outcomes of events to the table with one statement.
@@ -75,13 +73,13 @@ func (c *markCall) bisect(ctx context.Context, marks []event.Mark, mark markFunc
 	if len(marks) == 0 {
 		return nil
 	}
-	return Bisect(ctx, marks, c.failedCalls, func(ctx context.Context, marks []event.Mark) error {
+	return Bisect(ctx, marks, func(ctx context.Context, marks []event.Mark) error {
 		marks = c.withoutRefused(marks)
 		err := mark(ctx, marks)
 		if !isLockTimeout(err) {
 			return err
 		}
-		locked, lockedErr := queryAll(ctx, c.scanner.query, rowToID, c.scanner.statements.FindLocked, claimedArgs(marks)[0])
+		locked, lockedErr := queryAll(ctx, c.scanner.query, rowToID, c.scanner.statements.FindLocked, namedArgs{"event_ids": claimedArgs(marks)["event_ids"]})
 		if lockedErr != nil {
 			return lockedErr
 		}
@@ -121,15 +119,15 @@ func (c *markCall) markOthers(ctx context.Context, marks []event.Mark) error {
 // keepForRetry stores the events whose outcome the database refused to write, so that MarkRefused can try again. If there is no room for
 // more, and the database has recently refused every event, keepForRetry returns an error, so that the relay stops publishing.
 func (c *markCall) keepForRetry(marks []event.Mark) error {
-	refusals, refusedCount, hasRoom := &c.scanner.refusedMarks, 0, true
+	refusals, refusedCount, hasRoom := &c.scanner.refused, 0, true
 	for i := range marks {
 		if err := c.unmarked[marks[i].ID]; err != nil && !errors.Is(err, ErrLeaseLost) {
 			refusedCount++
-			hasRoom = refusals.add(refusedEvent{id: marks[i].ID, mark: marks[i]}, err) && hasRoom
+			hasRoom = refusals.add(refusedEvent{operation: marking, id: marks[i].ID, mark: marks[i]}, err) && hasRoom
 		}
 	}
 	if refusedCount < len(marks) {
-		refusals.recordAccepted()
+		refusals.recordAccepted(marking)
 	}
 	if hasRoom {
 		return nil
@@ -139,14 +137,14 @@ func (c *markCall) keepForRetry(marks []event.Mark) error {
 
 // markPublished marks events as PUBLISHED, or deletes them if the retention is 0.
 func (c *markCall) markPublished(ctx context.Context, marks []event.Mark) error {
-	statement, args := c.scanner.statements.MarkPublished, append(claimedArgs(marks), pollArgs(marks)...)
+	statement, args := c.scanner.statements.MarkPublished, publishedArgs(marks)
 	if c.scanner.opts.Retention == 0 {
-		if _, err := exec(ctx, c.scanner.queryOnce, c.scanner.statements.MarkBeforeDelete, args...); err != nil {
+		if _, err := exec(ctx, c.scanner.queryOnce, c.scanner.statements.MarkBeforeDelete, args); err != nil {
 			return err
 		}
 		statement, args = c.scanner.statements.DeletePublished, claimedArgs(marks)
 	}
-	changed, err := exec(ctx, c.scanner.queryOnce, statement, args...)
+	changed, err := exec(ctx, c.scanner.queryOnce, statement, args)
 	if err != nil || int(changed) == len(marks) {
 		return err
 	}
@@ -155,7 +153,7 @@ func (c *markCall) markPublished(ctx context.Context, marks []event.Mark) error 
 
 // markAny writes the outcomes of events, whatever they are.
 func (c *markCall) markAny(ctx context.Context, marks []event.Mark) error {
-	ids, err := queryAll(ctx, c.scanner.queryOnce, rowToID, c.scanner.statements.Mark, c.scanner.markArgs(marks)...)
+	ids, err := queryAll(ctx, c.scanner.queryOnce, rowToID, c.scanner.statements.Mark, c.scanner.markArgs(marks))
 	if err != nil || len(ids) == len(marks) {
 		return err
 	}
@@ -168,25 +166,24 @@ func (c *markCall) markAny(ctx context.Context, marks []event.Mark) error {
 
 // explainUnmarked finds out which of the events did not change, and records the reason for each.
 func (c *markCall) explainUnmarked(ctx context.Context, marks []event.Mark) error {
-	return c.scanner.query(ctx, c.scanner.statements.FindUnmarked, claimedArgs(marks), func(rows pgx.Rows) error {
-		var id uuid.UUID
-		var belongsToClaim bool // whether the event still belongs to the claim
-		_, err := pgx.ForEachRow(rows, []any{(*[16]byte)(&id), &belongsToClaim}, func() error {
-			c.unmarked[id] = ErrLeaseLost
-			if belongsToClaim {
-				c.unmarked[id] = errUnchanged
-			}
-			return nil
-		})
-		return err
-	})
+	unmarked, err := queryAll(ctx, c.scanner.query, pgx.RowToStructByName[struct {
+		ID             uuid.UUID
+		BelongsToClaim bool
+	}], c.scanner.statements.FindUnmarked, claimedArgs(marks))
+	for _, e := range unmarked {
+		c.unmarked[e.ID] = ErrLeaseLost
+		if e.BelongsToClaim {
+			c.unmarked[e.ID] = errUnchanged
+		}
+	}
+	return err
 }
 
 // MarkRefused retries the events whose rows the database refused to change when Mark was called. It returns the number of events that
 // became PUBLISHED.
 func (s *Scanner) MarkRefused(ctx context.Context) (published int, err error) {
 	for {
-		due := s.refusedMarks.dueForRetry()
+		due := s.refused.dueForRetry(marking)
 		if len(due) == 0 {
 			return published, nil
 		}
@@ -198,28 +195,27 @@ func (s *Scanner) MarkRefused(ctx context.Context) (published int, err error) {
 		if err != nil {
 			return published, err
 		}
-		accepted := 0
+		var accepted []uuid.UUID
 		for _, mark := range marks {
 			if err := unmarked[mark.ID]; err != nil && !errors.Is(err, ErrLeaseLost) {
 				continue
 			}
-			accepted++
-			s.refusedMarks.remove(mark.ID)
+			accepted = append(accepted, mark.ID)
 			if unmarked[mark.ID] == nil && mark.Status == event.Published {
 				published++
 			}
 		}
-		if accepted == 0 {
+		if len(accepted) == 0 {
 			return published, nil
 		}
+		s.refused.remove(accepted...)
 	}
 }
 
 // RetryWaiting makes the events that filter selects due now, and returns their number. It is called when RabbitMQ accepts messages for an
-// exchange and a routing key again, so that the events do not have to wait for the end of their delay. maxDelay is the longest possible
-// delay. Events that are due later than that are not retries, so RetryWaiting does not search them.
-func (s *Scanner) RetryWaiting(ctx context.Context, filter event.WaitingFilter, maxDelay time.Duration) (int, error) {
-	count, err := exec(ctx, s.query, s.statements.RetryWaiting, s.fitEncoding(filter.Error), filter.Limit, maxDelay.Seconds())
+// exchange and a routing key again, so that the events do not have to wait for the end of their delay.
+func (s *Scanner) RetryWaiting(ctx context.Context, filter event.WaitingFilter) (int, error) {
+	count, err := exec(ctx, s.query, s.statements.RetryWaiting, namedArgs{"destination": filter.Destination, "max_events": filter.Limit})
 	if err != nil {
 		return 0, fmt.Errorf("making waiting events due: %w", err)
 	}
@@ -227,33 +223,34 @@ func (s *Scanner) RetryWaiting(ctx context.Context, filter event.WaitingFilter, 
 }
 
 // claimedArgs returns the SQL arguments that identify claimed events: the ids of the events, and the ids of their claims.
-func claimedArgs(marks []event.Mark) []any {
+func claimedArgs(marks []event.Mark) namedArgs {
 	ids, claimIDs := make(uuids, len(marks)), make(uuids, len(marks))
 	for i := range marks {
 		ids[i], claimIDs[i] = pgUUID(marks[i].ID), pgUUID(marks[i].ClaimID)
 	}
-	return []any{ids, claimIDs}
+	return namedArgs{"event_ids": ids, "claim_ids": claimIDs}
 }
 
-// pollArgs returns the SQL arguments that describe how the relay found the events: how many seconds ago each event was claimed, and why the
-// relay polled the table then (notify, scan and so on).
-func pollArgs(marks []event.Mark) []any {
+// publishedArgs returns the arguments of mark_published.sql.
+func publishedArgs(marks []event.Mark) namedArgs {
 	sinceClaims, reasons := make(pgtype.FlatArray[float64], len(marks)), make(pgtype.FlatArray[string], len(marks))
 	for i := range marks {
 		sinceClaims[i], reasons[i] = time.Since(marks[i].ClaimedAt).Seconds(), marks[i].PollReason
 	}
-	return []any{sinceClaims, reasons}
+	args := claimedArgs(marks)
+	args["since_claims"], args["wakes"] = sinceClaims, reasons
+	return args
 }
 
 // markArgs returns the arguments of mark.sql.
-func (s *Scanner) markArgs(marks []event.Mark) []any {
+func (s *Scanner) markArgs(marks []event.Mark) namedArgs {
 	n := len(marks)
-	statuses, delays := make([]string, n), make([]float64, n)
+	statuses, destinations, delays := make([]string, n), make([]string, n), make([]float64, n)
 	uncountedAttempts, errs := make([]int32, n), make([]*string, n)
 	outcomes, codes := make([]*string, n), make([]*int32, n) // saved only for failed attempts
 	for i := range marks {
 		mark := &marks[i]
-		statuses[i], delays[i] = string(mark.Status), mark.Delay.Seconds()
+		statuses[i], destinations[i], delays[i] = string(mark.Status), mark.Destination, mark.Delay.Seconds()
 		if mark.IgnoreAttempt {
 			uncountedAttempts[i] = 1
 		}
@@ -271,6 +268,10 @@ func (s *Scanner) markArgs(marks []event.Mark) []any {
 			codes[i] = &code
 		}
 	}
-	args := append(claimedArgs(marks), statuses, delays, uncountedAttempts, errs, outcomes, codes, s.opts.Instance)
-	return append(args, pollArgs(marks)...)
+	args := namedArgs{
+		"statuses": statuses, "destinations": destinations, "delays": delays, "uncounted": uncountedAttempts, "errors": errs,
+		"outcomes": outcomes, "codes": codes, "relay": s.opts.Instance,
+	}
+	maps.Copy(args, publishedArgs(marks))
+	return args
 }

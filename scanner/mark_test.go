@@ -16,7 +16,7 @@ func TestMixedOutcomes(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(5)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	mark := func(i int, o event.Mark) event.Mark {
 		o.ID, o.ClaimID = claim.Events[i].ID, claim.ID
 		return o
@@ -42,7 +42,7 @@ func TestMixedOutcomes(t *testing.T) {
 	} {
 		got := one[string](table, `select format('%s, %s attempts, published %s, error %s, %s, claimed %s', status, attempts,
 			published_at is not null, coalesce(last_error, 'none'),
-			case when available_at = 'infinity' then 'never'
+			case when waits_for = 'operator' then 'never'
 			     else format('in %s min', greatest(0, ceil(extract(epoch from available_at - now()) / 60))) end,
 			claim_id is not null) from outbox.events where sequence = $1`, want.sequence)
 		if got != want.row {
@@ -60,7 +60,7 @@ func TestMarkingIsFencedByTheClaim(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(1)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	stranger := claim
 	stranger.ID = uuid.New()
 	for _, status := range []event.Status{event.Published, event.Failed, event.Pending, event.Dead} {
@@ -90,7 +90,7 @@ func TestOutcomesOfTwoClaimsOfTheSameEvent(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(1)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	id := claim.Events[0].ID
 	if _, err := s.Mark(t.Context(), []event.Mark{
 		{ID: id, ClaimID: uuid.New(), Status: event.Published},
@@ -112,7 +112,7 @@ func TestQueueOfARedelivery(t *testing.T) {
 		{Status: event.Published}, {Status: event.Published, Error: "with an error, so that the slower statement writes it"},
 	} {
 		table.insert(1)
-		claim, _ := table.claimFresh(s, plenty)
+		claim, _ := table.claimNew(s, plenty)
 		if queue := claim.Events[0].Queue; queue != nil {
 			t.Errorf("a new event goes only to queue %s", *queue)
 		}
@@ -138,7 +138,7 @@ func TestWithoutRetentionPublishedEventsAreDeleted(t *testing.T) {
 	o.Retention = 0
 	s := table.scanner(o)
 	table.insert(3)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	lost, err := s.Mark(t.Context(), []event.Mark{
 		{ID: claim.Events[0].ID, ClaimID: claim.ID, Status: event.Published},
 		{ID: claim.Events[1].ID, ClaimID: uuid.New(), Status: event.Published},
@@ -161,8 +161,7 @@ func TestPruneDeletesOnlyWhatWasPublishedLongAgo(t *testing.T) {
 	table.insert(30_000)
 	table.exec(`update outbox.events set
 		status = case sequence % 3 when 1 then 'DEAD' else 'PUBLISHED' end,
-		published_at = case sequence % 3 when 0 then now() when 2 then now() - interval '2 hours' end,
-		available_at = case sequence % 3 when 1 then 'infinity' else available_at end`)
+		published_at = case sequence % 3 when 0 then now() when 2 then now() - interval '2 hours' end`)
 	var total int64
 	steps := 0
 	for ; total < 10_000 && steps < 1000; steps++ {
@@ -187,8 +186,9 @@ func TestPruneDeletesOnlyWhatWasPublishedLongAgo(t *testing.T) {
 func TestPruneStepsBecomeSmallerIfTheyAreSlow(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
-	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, published_at)
-		select 'test', 'a', 'old', to_json(repeat(md5(n::text), 30)), 'PUBLISHED', now() - interval '2 hours' from generate_series(1, 1000) n`)
+	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, published_at, finished_at)
+		select 'test', 'a', 'old', to_json(repeat(md5(n::text), 30)), 'PUBLISHED', 'nothing', now() - interval '2 hours', now() - interval '2 hours'
+		from generate_series(1, 1000) n`)
 	table.exec(`create function slow() returns trigger language plpgsql as $$ begin perform pg_sleep(0.02); return old; end $$`)
 	table.exec("create trigger slow before delete on outbox.events for each row execute function slow()")
 	result, err := PruneAll(t.Context(), table.connect(), "outbox", time.Hour)
@@ -213,7 +213,7 @@ func TestArchiveWithoutRetention(t *testing.T) {
 	o.Retention = 0
 	s := table.scanner(o)
 	table.insert(3)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	if lost := table.mark(s, claim, event.Mark{Status: event.Published}); lost != 0 {
 		t.Errorf("%d lost", lost)
 	}

@@ -25,6 +25,45 @@ func (t *table) release(s *Scanner, keys ...string) int {
 	return released
 }
 
+// sweep runs a whole pass of Sweep, and returns the number of released events.
+func (t *table) sweep(s *Scanner) (released int) {
+	t.tb.Helper()
+	for {
+		n, more, err := s.Sweep(t.tb.Context())
+		if err != nil {
+			t.tb.Fatal(err)
+		}
+		if released += n; !more {
+			return released
+		}
+	}
+}
+
+// publishAll claims, marks and releases as a relay does, until nothing can be claimed. It returns the sequence numbers in their order.
+func (t *table) publishAll(s *Scanner) (published []int64) {
+	t.tb.Helper()
+	for {
+		claim, _ := t.claimNew(s, plenty)
+		if len(claim.Events)+len(claim.HeldKeys) == 0 {
+			claim = t.claimDue(s, false)
+		}
+		keys := claim.HeldKeys
+		for _, e := range claim.Events {
+			keys = append(keys, e.OrderingKey)
+		}
+		if len(keys) == 0 {
+			return published
+		}
+		published = append(published, sequences(claim.Events)...)
+		t.mark(s, claim, event.Mark{Status: event.Published})
+		slices.Sort(keys)
+		t.release(s, slices.Compact(keys)...)
+		if err := s.MoveBookmarks(t.tb.Context()); err != nil {
+			t.tb.Fatal(err)
+		}
+	}
+}
+
 // Several relays claim and publish events at the same time, and some attempts fail. Each event must be sent after the one before it was
 // published, and none may be left behind, although nothing scans the table from the start.
 func TestRelaysKeepTheOrderOfEachKey(t *testing.T) {
@@ -122,10 +161,8 @@ func (l *sentLog) relayOnce(ctx context.Context, s *Scanner) error {
 	var claim Claim
 	var err error
 	switch rand.IntN(3) {
-	case 0:
-		claim, _, err = s.ClaimNotified(ctx, limit)
-	case 1:
-		claim, _, err = s.ClaimFresh(ctx, false, limit)
+	case 0, 1:
+		claim, _, err = s.ClaimNew(ctx, false, limit)
 	default:
 		claim, _, err = s.ClaimDue(ctx, false, limit)
 	}
@@ -164,23 +201,27 @@ func (l *sentLog) relayOnce(ctx context.Context, s *Scanner) error {
 			return fmt.Errorf("not marked: %w", err)
 		}
 	}
-	for s.refusedMarks.count() > 0 { // another relay stood still while it had locked one of the events
+	for s.refused.count() > 0 { // another relay stood still while it had locked one of the events
 		time.Sleep(10 * time.Millisecond)
 		if _, err := s.MarkRefused(ctx); err != nil {
 			return err
 		}
 	}
+	s.addBusyKeys(keys...) // much more often than a relay does
+	if err := s.MoveBookmarks(ctx); err != nil {
+		return err
+	}
 	return releaseAll(ctx, s, keys)
 }
 
 // releaseAll calls Scanner.Release. Release skips events that another session has locked for long. A real relay releases these later, with
-// FindReleasable. This test does not call FindReleasable, because it would also find events for which a call of Release is missing. Instead,
+// Sweep. This test does not call Sweep, because it would also find events for which a call of Release is missing. Instead,
 // releaseAll waits for the lock.
 func releaseAll(ctx context.Context, s *Scanner, keys []string) error {
 	began := time.Now()
 	_, err := s.Release(ctx, keys)
 	if err == nil && time.Since(began) > 400*time.Millisecond { // lock_timeout is 500 ms
-		_, err = exec(ctx, s.query, s.statements.Release, keys)
+		_, err = exec(ctx, s.query, s.statements.Release, namedArgs{"ordering_keys": keys, "skip_dead": false})
 	}
 	return err
 }
@@ -193,8 +234,8 @@ func TestEventsWaitForEarlierOnesWithTheirKey(t *testing.T) {
 	table.insert(1, "ordering_key", "'b'")
 	table.insert(1)
 	table.insert(1, "ordering_key", "''") // the same as null
-	first, _ := table.claimFresh(s, Limit{Events: 1, Bytes: 1 << 20})
-	others, _ := table.claimFresh(s, plenty)
+	first, _ := table.claimNew(s, Limit{Events: 1, Bytes: 1 << 20})
+	others, _ := table.claimNew(s, plenty)
 	if got := sequences(others.Events); !slices.Equal(got, []int64{4, 5, 6}) || !slices.Equal(others.HeldKeys, []string{"a", "a"}) {
 		t.Fatalf("claimed %v beside the first event of key a, and held back %q", got, others.HeldKeys)
 	}
@@ -229,19 +270,15 @@ func TestWhatFollowsADeadEvent(t *testing.T) {
 			o.ContinueAfterDead = continues
 			s := table.scanner(o)
 			table.insert(1, "ordering_key", "'a'")
-			first, _ := table.claimFresh(s, plenty)
+			first, _ := table.claimNew(s, plenty)
 			table.insert(1, "ordering_key", "'a'")
-			table.claimFresh(s, plenty)
+			table.claimNew(s, plenty)
 			table.mark(s, first, event.Mark{Status: event.Dead})
 			if n := table.release(s, "a"); (n == 1) != continues {
 				t.Errorf("%d events were released", n)
 			}
-			if !continues { // a relay finds out by itself that an operator has discarded the event
+			if !continues {
 				table.exec("select outbox.discard(array(select id from outbox.events where status = 'DEAD'), 'test')")
-				if keys, err := s.FindReleasable(t.Context()); err != nil || !slices.Equal(keys, []string{"a"}) {
-					t.Fatalf("found the keys %q (%v), want a", keys, err)
-				}
-				table.release(s, "a")
 			}
 			if got := sequences(table.claimDue(s, false).Events); !slices.Equal(got, []int64{2}) {
 				t.Errorf("claimed %v, want 2", got)
@@ -257,14 +294,14 @@ func TestScheduledAndRedeliveredEventsTakeTheirPlace(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(1, "ordering_key", "'a'", "available_at", "now() + interval '1 hour'")
 	table.insert(1, "ordering_key", "'a'")
-	second, _ := table.claimFresh(s, plenty)
+	second, _ := table.claimNew(s, plenty)
 	if got := sequences(second.Events); !slices.Equal(got, []int64{2}) {
 		t.Fatalf("claimed %v although only 1 is scheduled for later", got)
 	}
 	table.mark(s, second, event.Mark{Status: event.Published})
-	table.exec("update outbox.events set available_at = now(), created_at = now() - interval '1 minute' where sequence = 1") // now it is due
+	table.exec("update outbox.events set available_at = now(), ordered_from = now() where sequence = 1") // now it is due
 	table.insert(1, "ordering_key", "'a'")
-	if claim, _ := table.claimFresh(s, plenty); len(claim.Events) > 0 {
+	if claim, _ := table.claimNew(s, plenty); len(claim.Events) > 0 {
 		t.Fatalf("claimed %v, although 1 is due", sequences(claim.Events))
 	}
 	table.exec("select outbox.redeliver(array(select id from outbox.events where sequence = 2), 'test')")
@@ -286,18 +323,15 @@ func TestEventSentAgainLaterIsNotOvertaken(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insert(1)
 	table.insert(1, "ordering_key", "'a'")
-	first, _ := table.claimFresh(s, plenty)
+	first, _ := table.claimNew(s, plenty)
 	table.insert(1, "ordering_key", "'a'")
-	table.claimFresh(s, plenty)
+	table.claimNew(s, plenty)
 	table.mark(s, first, event.Mark{Status: event.Dead})
 	table.exec("select outbox.redeliver(array(select id from outbox.events where status = 'DEAD' order by sequence), 'test', rate => 0.001)")
 	if n := one[int](table, "select count(*) from outbox.events where sequence = 2 and available_at > now() + interval '10 minutes'"); n != 1 {
 		t.Fatal("the DEAD event is not scheduled for later")
 	}
-	if keys, err := s.FindReleasable(t.Context()); err != nil || len(keys) > 0 {
-		t.Errorf("found the keys %q (%v), want none", keys, err)
-	}
-	if n := table.release(s, "a"); n != 0 {
+	if n := table.release(s, "a") + table.sweep(s); n != 0 {
 		t.Errorf("%d events were released", n)
 	}
 }
@@ -316,7 +350,7 @@ func TestOpenTransactionKeepsNobodyWaiting(t *testing.T) {
 		t.Fatal(err)
 	}
 	table.exec(insert)
-	second, _ := table.claimFresh(s, plenty)
+	second, _ := table.claimNew(s, plenty)
 	if got := sequences(second.Events); !slices.Equal(got, []int64{2}) {
 		t.Fatalf("claimed %v while the transaction with event 1 was open, want 2", got)
 	}
@@ -324,7 +358,7 @@ func TestOpenTransactionKeepsNobodyWaiting(t *testing.T) {
 	if err := open.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if first, _ := table.claimFresh(s, plenty); !slices.Equal(sequences(first.Events), []int64{1}) {
+	if first, _ := table.claimNew(s, plenty); !slices.Equal(sequences(first.Events), []int64{1}) {
 		t.Errorf("claimed %v after the commit, want 1", sequences(first.Events))
 	}
 }

@@ -29,6 +29,8 @@ func TestPlansWalkTheirIndexesOnly(t *testing.T) {
 	table.exec(`update outbox.events set
 		status = case when sequence < 49500 then 'PUBLISHED' when sequence % 3 = 0 then 'FAILED' else 'PUBLISHING' end,
 		published_at = case when sequence < 49500 then now() end,
+		finished_at = case when sequence < 49500 then now() end,
+		waits_for = case when sequence < 49500 then 'nothing' when sequence % 3 = 0 then 'time' else 'relay' end,
 		available_at = case when sequence % 3 = 0 then created_at + interval '1 minute' else available_at end`)
 	t.Run("statistics of an hour ago", func(t *testing.T) { checkPlans(t, table) })
 	table.exec("vacuum analyze outbox.events")
@@ -36,7 +38,7 @@ func TestPlansWalkTheirIndexesOnly(t *testing.T) {
 }
 
 func checkPlans(t *testing.T, table *table) {
-	statements, err := sql.ForSchema("outbox")
+	statements, err := sql.ForRelay("outbox")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,9 +57,6 @@ func checkPlans(t *testing.T, table *table) {
 	all := reflect.ValueOf(*statements)
 	for i := range all.NumField() {
 		name := all.Type().Field(i).Name
-		if name == "Status" || name == "Counts" || name == "Relays" { // these statements run rarely, so they may read the whole table
-			continue
-		}
 		counts := name == "Gauges" // gauges.sql has a limit, so it may read a whole index
 		for _, problem := range problems(explain(t, conn, all.Field(i).String()), "") {
 			if !counts || !strings.HasPrefix(problem, "walks all of ") {
@@ -79,6 +78,7 @@ type plan struct {
 // explain returns the generic plan, which is used for every execution because of the setting force_generic_plan.
 func explain(t *testing.T, conn *pgx.Conn, statement string) plan {
 	t.Helper()
+	statement, _, _ = pgx.NamedArgs{}.RewriteQuery(t.Context(), conn, statement, nil)
 	description, err := conn.Prepare(t.Context(), "described", statement)
 	if err == nil {
 		_, err = conn.Exec(t.Context(), "prepare p as "+statement, pgx.QueryExecModeSimpleProtocol)

@@ -11,22 +11,14 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// prunePages is the maximum number of pages that one step of pruning reads: 4 MiB, which contain a few thousand events.
-const prunePages = 512
-
-// nextStepPages returns the number of pages for the next step of pruning. The last step read the given number of pages, and took the given
-// time. Deleting can be slow, for example because of a trigger, or because the payloads are large. So steps become larger only while they are
-// fast. Otherwise a step could time out each time, and pruning would never come further.
-func nextStepPages(pages int64, took time.Duration) int64 {
-	if took > statementTimeout/4 {
-		return max(pages/4, 1)
-	}
-	return min(2*pages, prunePages)
-}
-
-// prunePosition is how far the current pass of Prune through the table has come: the page where the next call continues, and the number of
-// pages that the table had when the pass began. After the last page the next pass begins. stepPages is the number of pages of the next step.
-type prunePosition struct{ nextPage, pageCount, stepPages int64 }
+const (
+	// maxPruneStep is the maximum number of events that one statement deletes.
+	maxPruneStep = 2000
+	// minPrunePause is the minimum time between two steps of a relay's pruning.
+	minPrunePause = 50 * time.Millisecond
+	// maxPrunedBookmarks is the maximum number of bookmarks that one statement deletes.
+	maxPrunedBookmarks = 50_000
+)
 
 // PruneResult counts the events that were deleted, and those that the database refused to delete.
 type PruneResult struct {
@@ -36,36 +28,28 @@ type PruneResult struct {
 	RefusalError error     // why the database refuses to delete this event
 }
 
-// Prune deletes PUBLISHED and DISCARDED events that are older than the retention, in the next part of the table. It returns how long to
-// wait before the next call. With these pauses, one pass through the whole table takes a twentieth of the retention, but at least a minute
-// and at most an hour.
+// Prune deletes the next PUBLISHED and DISCARDED events that are older than the retention, and returns how long to wait before the next
+// call. That is a moment while there are more, and a minute after the last ones. If there were none, it is a twentieth of the retention, but
+// at least a minute and at most an hour.
 func (s *Scanner) Prune(ctx context.Context) (result PruneResult, wait time.Duration, err error) {
-	passInterval := min(max(s.opts.Retention/20, time.Minute), time.Hour)
+	idleInterval := min(max(s.opts.Retention/20, time.Minute), time.Hour)
 	if s.opts.Retention == 0 {
-		passInterval = time.Hour // the relay deletes published events at once, so there is little left to prune
+		idleInterval = time.Hour // the relay deletes published events at once, so there is little left to prune
 	}
-	position := &s.prunePosition
-	if position.nextPage >= position.pageCount {
-		if position.pageCount, err = countPages(ctx, s.pool, s.opts.Schema); err != nil {
-			return result, passInterval, err
-		}
-		position.nextPage = 0
+	began := time.Now()
+	more, err := s.pruner.step(ctx, &result)
+	if err == nil && !more && time.Since(s.pruner.restartedAt) >= idleInterval {
+		err = s.pruner.restart(ctx)
 	}
-	if position.stepPages == 0 { // the first call
-		position.stepPages = prunePages
+	switch {
+	case err != nil:
+		return result, time.Minute, err
+	case more:
+		return result, max(time.Since(began), minPrunePause), nil
+	case result.Deleted > 0:
+		return result, time.Minute, nil
 	}
-	pages, began := position.stepPages, time.Now()
-	err = result.pruneStep(ctx, s.query, s.statements, position.nextPage, pages, s.opts.Retention)
-	position.stepPages = nextStepPages(pages, time.Since(began))
-	if err != nil {
-		if position.stepPages < pages { // the step has probably timed out, and a smaller one may succeed
-			passInterval = time.Minute
-		}
-		return result, passInterval, fmt.Errorf("pruning published events: %w", err)
-	}
-	position.nextPage += pages
-	steps := max((position.pageCount+pages-1)/pages, 1)
-	return result, max(passInterval/time.Duration(steps), 50*time.Millisecond), nil
+	return result, idleInterval, nil
 }
 
 // PruneAll deletes all events that were published or discarded more than olderThan ago. After each step it pauses for as long as the step
@@ -74,96 +58,102 @@ func PruneAll(ctx context.Context, conn *pgx.Conn, schema string, olderThan time
 	if _, err := sql.ReadVersion(ctx, conn, schema); err != nil {
 		return result, err
 	}
-	statements, err := sql.ForSchema(schema)
+	statements, err := sql.ForRelay(schema)
 	if err != nil {
 		return result, err
 	}
-	pages, err := countPages(ctx, conn, schema)
-	if err != nil {
-		return result, err
-	}
-	query := func(ctx context.Context, text string, args []any, read func(pgx.Rows) error) error {
-		rows, err := conn.Query(ctx, text, args...)
+	query := func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+		rows, err := conn.Query(ctx, text, args)
 		if err != nil {
 			return err
 		}
 		return readAndClose(rows, read)
 	}
-	stepPages := int64(1)
-	for page := int64(0); page < pages; {
+	p := pruner{query: query, statements: statements, retention: olderThan, stepSize: 16}
+	for {
 		began := time.Now()
-		if err := result.pruneStep(ctx, query, statements, page, stepPages, olderThan); err != nil {
-			return result, fmt.Errorf("pruning events: %w", err)
+		if more, err := p.step(ctx, &result); err != nil || !more {
+			return result, err
 		}
-		page += stepPages
-		stepPages = nextStepPages(stepPages, time.Since(began))
 		select {
 		case <-time.After(time.Since(began)):
 		case <-ctx.Done():
 			return result, context.Cause(ctx)
 		}
 	}
-	return result, nil
 }
 
-// prunableRow identifies a row by its physical position in the table (ctid), and the event by its id.
-type prunableRow struct {
-	tid string
-	id  uuid.UUID
+// pruner deletes finished events in steps, the oldest first.
+type pruner struct {
+	query      queryFunc
+	statements *sql.Statements
+	retention  time.Duration
+
+	stepSize    int          // number of events in the next step
+	last        timePosition // the next step continues after this event, so that it does not read the index entries of deleted events
+	restartedAt time.Time    // when last was reset, by this process's clock
 }
 
-// pruneStep deletes the old events in the given number of pages of the table, starting with firstPage, and adds their number to p.
-func (p *PruneResult) pruneStep(
-	ctx context.Context, query queryFunc, statements *sql.Statements, firstPage, pages int64, olderThan time.Duration,
-) error {
-	queryWithTimeout := func(ctx context.Context, text string, args []any, read func(pgx.Rows) error) error {
-		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
-		defer cancel()
-		return query(ctx, text, args, read)
-	}
-	remove := func(ctx context.Context, text string, args ...any) error {
-		deleted, err := exec(ctx, queryWithTimeout, text, args...)
-		p.Deleted += deleted
-		return err
-	}
-	first, end := fmt.Sprintf("(%d,0)", firstPage), fmt.Sprintf("(%d,0)", firstPage+pages)
-	err := remove(ctx, statements.Prune, first, end, olderThan.Seconds())
-	if err == nil || isOutage(err) {
-		return err
-	}
-	// The database refuses to delete some of the events. Find them, and delete the others.
-	prunable, err := queryAll(ctx, queryWithTimeout, func(row pgx.CollectableRow) (r prunableRow, err error) {
-		err = row.Scan(&r.tid, (*[16]byte)(&r.id))
-		return r, err
-	}, statements.FindPrunable, first, end, olderThan.Seconds())
-	if err != nil {
-		return err
-	}
-	return Bisect(ctx, prunable, 0, func(ctx context.Context, rows []prunableRow) error {
-		tids := make([]string, len(rows))
-		for i := range rows {
-			tids[i] = rows[i].tid
-		}
-		return remove(ctx, statements.PruneRows, tids, olderThan.Seconds())
-	}, func(row prunableRow, err error) {
-		p.Refused++
-		p.RefusedID, p.RefusalError = row.id, err
-	})
+// prunableEvent is a row of find_prunable.sql.
+type prunableEvent struct {
+	ID         [16]byte
+	FinishedAt time.Time
+	Sequence   int64
 }
 
-// querier is a connection pool or a connection.
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
-// countPages returns the number of pages of the events table.
-func countPages(ctx context.Context, db querier, schema string) (pageCount int64, err error) {
-	table := pgx.Identifier{schema, "events"}.Sanitize()
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+// step deletes the next events, and adds them to result. more reports whether further events may be old enough.
+func (p *pruner) step(ctx context.Context, result *PruneResult) (more bool, err error) {
+	findCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	const size = "select pg_catalog.pg_relation_size($1::pg_catalog.regclass) operator(pg_catalog./) pg_catalog.current_setting('block_size')::int"
-	if err := db.QueryRow(ctx, size, table).Scan(&pageCount); err != nil {
-		return 0, fmt.Errorf("reading the size of the table: %w", err)
+	events, err := queryAll(findCtx, p.query, pgx.RowToStructByName[prunableEvent], p.statements.FindPrunable,
+		namedArgs{"retention": p.retention, "after_time": p.last.time, "after_sequence": p.last.sequence, "max_events": p.stepSize})
+	if err != nil {
+		return false, fmt.Errorf("looking for events to prune: %w", err)
 	}
-	return pageCount, nil
+	if len(events) == 0 {
+		return false, nil
+	}
+	ids := make([]uuid.UUID, len(events))
+	for i := range events {
+		ids[i] = events[i].ID
+	}
+	more = len(events) == p.stepSize
+	began := time.Now()
+	err = Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
+		deleted, err := exec(ctx, p.query, p.statements.Prune, namedArgs{"event_ids": pgUUIDs(ids), "retention": p.retention})
+		result.Deleted += deleted
+		return err
+	}, func(id uuid.UUID, err error) {
+		result.Refused++
+		result.RefusedID, result.RefusalError = id, err
+	})
+	// Deleting can be slow, because of a trigger or large payloads. Then steps have to become smaller, or each would time out.
+	if time.Since(began) > statementTimeout/4 {
+		p.stepSize = max(p.stepSize/4, 1)
+	} else {
+		p.stepSize = min(2*p.stepSize, maxPruneStep)
+	}
+	if err != nil {
+		return false, fmt.Errorf("pruning events: %w", err)
+	}
+	last := events[len(events)-1]
+	p.last = timePosition{last.FinishedAt, last.Sequence}
+	return more, nil
+}
+
+// restart makes the next step begin with the oldest event, so that it finds those that were locked or refused before. It also deletes the
+// bookmarks of ordering keys that are no longer busy.
+func (p *pruner) restart(ctx context.Context) error {
+	p.last, p.restartedAt = timePosition{}, time.Now()
+	for {
+		deleteCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+		deleted, err := exec(deleteCtx, p.query, p.statements.PruneBookmarks, namedArgs{"max_rows": maxPrunedBookmarks})
+		cancel()
+		if err != nil {
+			return fmt.Errorf("pruning bookmarks: %w", err)
+		}
+		if deleted < maxPrunedBookmarks {
+			return nil
+		}
+	}
 }

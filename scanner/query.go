@@ -10,12 +10,15 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
+// namedArgs contains the arguments of a statement by their names. It is an error if one is missing, or is not used.
+type namedArgs = pgx.StrictNamedArgs
+
 // queryFunc executes the statement text with args, and calls read with the rows.
-type queryFunc = func(ctx context.Context, text string, args []any, read func(pgx.Rows) error) error
+type queryFunc = func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error
 
 // query executes a statement that skips locked rows. If the statement fails because another session has locked the whole table, as a
 // migration does, query repeats it until the lock is gone or ctx is done.
-func (s *Scanner) query(ctx context.Context, text string, args []any, read func(pgx.Rows) error) error {
+func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 	for {
 		if err := s.queryOnce(ctx, text, args, read); !isLockTimeout(err) || ctx.Err() != nil {
 			return err
@@ -25,7 +28,7 @@ func (s *Scanner) query(ctx context.Context, text string, args []any, read func(
 
 // queryOnce executes a statement. If another session has locked one of the rows that the statement changes, queryOnce returns an error.
 // Behind a pooler, it also applies sessionSettings, in the same transaction and the same round trip.
-func (s *Scanner) queryOnce(ctx context.Context, text string, args []any, read func(pgx.Rows) error) error {
+func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 	conn, err := s.pool.Acquire(ctx) // first, because opening a connection may set behindPooler
 	if err != nil {
 		return err
@@ -35,11 +38,11 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args []any, read f
 		batch := &pgx.Batch{}
 		batch.Queue("set transaction_isolation = 'read committed'") // must be the first statement; set_config can't set this
 		batch.Queue(localSettingsSQL)
-		batch.Queue(text, args...).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
+		batch.Queue(text, args).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
 		err = conn.SendBatch(ctx, batch).Close()
 	} else {
 		var rows pgx.Rows
-		if rows, err = conn.Query(ctx, text, args...); err == nil {
+		if rows, err = conn.Query(ctx, text, args); err == nil {
 			err = readAndClose(rows, read)
 		}
 	}
@@ -62,7 +65,7 @@ func readAndClose(rows pgx.Rows, read func(pgx.Rows) error) error {
 }
 
 // exec executes a statement, and returns the number of rows that it changed.
-func exec(ctx context.Context, query queryFunc, text string, args ...any) (changed int64, err error) {
+func exec(ctx context.Context, query queryFunc, text string, args namedArgs) (changed int64, err error) {
 	err = query(ctx, text, args, func(rows pgx.Rows) error {
 		rows.Close()
 		changed = rows.CommandTag().RowsAffected()
@@ -72,7 +75,7 @@ func exec(ctx context.Context, query queryFunc, text string, args ...any) (chang
 }
 
 // queryAll executes a statement, and returns its rows, which it reads with rowTo.
-func queryAll[T any](ctx context.Context, query queryFunc, rowTo pgx.RowToFunc[T], text string, args ...any) (list []T, err error) {
+func queryAll[T any](ctx context.Context, query queryFunc, rowTo pgx.RowToFunc[T], text string, args namedArgs) (list []T, err error) {
 	err = query(ctx, text, args, func(rows pgx.Rows) (err error) {
 		list, err = pgx.CollectRows(rows, rowTo)
 		return err

@@ -30,28 +30,41 @@ const (
 	minRetryInterval, maxRetryInterval = time.Second, time.Minute
 )
 
-// refusedEvents contains the events that one operation, such as claiming, can't change, because the database refuses to change their rows
-// (see event.Refusal). The operation leaves them out, so that they do not delay other events, and retries them separately with back-off. Any
-// goroutine may call the methods.
-type refusedEvents struct {
-	operation string // the name of the operation, such as "claiming"; see event.Refusal
+// operation is what the relay tried to do with an event when the database refused it.
+type operation int
 
-	mu               sync.Mutex
-	events           map[uuid.UUID]*refusedEvent
-	consecutiveCount int   // number of events that were refused since the last one was accepted
-	lastError        error // the error of the last event that was refused
+const (
+	claiming operation = iota
+	marking
+	takingOver
+)
+
+// operationNames contains the values of event.Refusal.Operation.
+var operationNames = [...]string{claiming: "claiming", marking: "marking", takingOver: "taking over from a dead relay"}
+
+// refusedEvents contains the events whose rows the database refuses to change (see event.Refusal). Bisect finds them. Statements leave them
+// out, so that they do not delay other events, and they are retried with back-off. Any goroutine may call the methods.
+type refusedEvents struct {
+	mu          sync.Mutex
+	events      map[uuid.UUID]*refusedEvent
+	byOperation [len(operationNames)]struct {
+		count       int
+		consecutive int // number of events that were refused since the last one was accepted
+		lastError   error
+	}
 }
 
 // refusedEvent is one event that the database refused to read or change, with the error and the time of the next try.
 type refusedEvent struct {
-	id       uuid.UUID
-	sequence int64      // sequence number if the event was refused in a claim of new events; 0 for other operations
-	mark     event.Mark // the outcome that Mark could not write; empty for other operations
+	operation operation
+	id        uuid.UUID
+	sequence  int64      // sequence number if the event was refused in a claim of new events; 0 for other operations
+	mark      event.Mark // the outcome that Mark could not write; empty for other operations
 
 	lastError      *pgconn.PgError // error of the last try; if it is not from PostgreSQL, only Message is set
 	firstRefusedAt time.Time
 	tries          int
-	mayBeTemporary bool // whether the next try may succeed, because the last error was a lock or an outage
+	mayBeTemporary bool // whether the next try may succeed, because the last error was a lock
 	nextTryAt      time.Time
 	logged         bool // whether the log already contains the refusal
 }
@@ -63,12 +76,18 @@ func (r *refusedEvents) add(e refusedEvent, err error) bool {
 	defer r.mu.Unlock()
 	now := time.Now()
 	entry := r.events[e.id]
+	if entry != nil && (entry.operation != e.operation || entry.mark.ClaimID != e.mark.ClaimID) {
+		r.delete(entry) // the event has changed since
+		entry = nil
+	}
 	if entry == nil {
-		r.consecutiveCount++
-		r.lastError = err
-		if len(r.events) >= maxRefused {
+		total := &r.byOperation[e.operation]
+		total.consecutive++
+		total.lastError = err
+		if total.count >= maxRefused {
 			return false
 		}
+		total.count++
 		if r.events == nil {
 			r.events = map[uuid.UUID]*refusedEvent{}
 		}
@@ -80,43 +99,54 @@ func (r *refusedEvents) add(e refusedEvent, err error) bool {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		entry.lastError = pg
 	}
-	entry.mayBeTemporary = isOutage(err) || isLockTimeout(err)
+	entry.mayBeTemporary = isLockTimeout(err)
 	entry.nextTryAt = now.Add(min(minRetryInterval<<min(entry.tries, 10), maxRetryInterval))
 	entry.tries++
 	return true
 }
 
-// remove removes an event that the database has accepted, or that no longer exists. Events that were refused with the same error code are
+// remove removes events that the database has accepted, or that no longer exist. Events that were refused with the same error code are
 // retried at once, because their cause is probably gone, too.
-func (r *refusedEvents) remove(id uuid.UUID) {
+func (r *refusedEvents) remove(ids ...uuid.UUID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	removed := r.events[id]
-	if removed == nil {
+	codes := map[string]bool{}
+	for _, id := range ids {
+		if e := r.events[id]; e != nil {
+			codes[e.lastError.Code] = true
+			r.delete(e)
+		}
+	}
+	if len(codes) == 0 {
 		return
 	}
-	delete(r.events, id)
 	for _, e := range r.events {
-		if e.lastError.Code == removed.lastError.Code {
+		if codes[e.lastError.Code] {
 			e.nextTryAt = time.Time{}
 		}
 	}
 }
 
+// delete removes one event. The caller holds r.mu.
+func (r *refusedEvents) delete(e *refusedEvent) {
+	delete(r.events, e.id)
+	r.byOperation[e.operation].count--
+}
+
 // recordAccepted records that the database has accepted an event, which shows that it does not refuse every event.
-func (r *refusedEvents) recordAccepted() {
+func (r *refusedEvents) recordAccepted(op operation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.consecutiveCount = 0
+	r.byOperation[op].consecutive = 0
 }
 
 // dueForRetry returns up to maxRetried refused events whose next try is due.
-func (r *refusedEvents) dueForRetry() (due []refusedEvent) {
+func (r *refusedEvents) dueForRetry(op operation) (due []refusedEvent) {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, e := range r.events {
-		if len(due) < maxRetried && !now.Before(e.nextTryAt) {
+		if e.operation == op && len(due) < maxRetried && !now.Before(e.nextTryAt) {
 			due = append(due, *e)
 		}
 	}
@@ -147,10 +177,12 @@ func (r *refusedEvents) count() int {
 func (r *refusedEvents) allRefusedError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.consecutiveCount < maxConsecutiveRefusals || len(r.events) == 0 {
-		return nil
+	for op, total := range r.byOperation {
+		if total.consecutive >= maxConsecutiveRefusals && total.count > 0 {
+			return fmt.Errorf("%s: the database refuses every event: %w", operationNames[op], total.lastError)
+		}
 	}
-	return fmt.Errorf("%s: the database refuses every event: %w", r.operation, r.lastError)
+	return nil
 }
 
 // describe returns the refused events for which match returns true, except those whose next try will probably succeed.
@@ -160,7 +192,8 @@ func (r *refusedEvents) describe(match func(*refusedEvent) bool) (list []event.R
 	for _, e := range r.events {
 		if e.isLasting() && match(e) {
 			list = append(list, event.Refusal{
-				ID: e.id, Operation: r.operation, Error: e.lastError.Message, Code: e.lastError.Code, AgeSeconds: time.Since(e.firstRefusedAt).Seconds(),
+				ID: e.id, Operation: operationNames[e.operation], Error: e.lastError.Message, Code: e.lastError.Code,
+				AgeSeconds: time.Since(e.firstRefusedAt).Seconds(),
 			})
 		}
 	}
@@ -170,30 +203,21 @@ func (r *refusedEvents) describe(match func(*refusedEvent) bool) (list []event.R
 // isLasting reports whether the next try will probably fail, too. If so, the event belongs in the log and in the relay's report.
 func (e *refusedEvent) isLasting() bool { return !e.mayBeTemporary || e.tries > 1 }
 
-// claimedEvents returns the events with the ids of their claims, so that RenewLeases can renew them.
+// claimedEvents returns the events whose marks were refused, so that RenewLeases can renew them.
 func (r *refusedEvents) claimedEvents() (events []ClaimedEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, e := range r.events {
-		events = append(events, ClaimedEvent{ID: id, ClaimID: e.mark.ClaimID})
+		if e.operation == marking {
+			events = append(events, ClaimedEvent{ID: id, ClaimID: e.mark.ClaimID})
+		}
 	}
 	return events
 }
 
-// refusedByOperation returns the refused events of each operation.
-func (s *Scanner) refusedByOperation() []*refusedEvents {
-	return []*refusedEvents{&s.refusedClaims, &s.refusedMarks, &s.refusedTakeovers}
-}
-
 // CountRefused returns the number of refused events (see event.Refusal). allRefusedErr is not nil if the database refuses every event now.
 func (s *Scanner) CountRefused() (count int, allRefusedErr error) {
-	for _, r := range s.refusedByOperation() {
-		if allRefusedErr == nil {
-			allRefusedErr = r.allRefusedError()
-		}
-		count += r.count()
-	}
-	return count, allRefusedErr
+	return s.refused.count(), s.refused.allRefusedError()
 }
 
 // NewlyRefused returns the events that the database has begun to refuse since the last call of NewlyRefused (see event.Refusal).
@@ -202,18 +226,12 @@ func (s *Scanner) NewlyRefused() (list []event.Refusal) {
 		isNew, e.logged = !e.logged, true
 		return isNew
 	}
-	for _, r := range s.refusedByOperation() {
-		list = append(list, r.describe(isNew)...)
-	}
-	return list
+	return s.refused.describe(isNew)
 }
 
 // oldestRefused returns up to maxListed refused events, beginning with the one that has been refused for the longest time.
 func (s *Scanner) oldestRefused() []event.Refusal {
-	list := []event.Refusal{}
-	for _, r := range s.refusedByOperation() {
-		list = append(list, r.describe(func(*refusedEvent) bool { return true })...)
-	}
+	list := append([]event.Refusal{}, s.refused.describe(func(*refusedEvent) bool { return true })...)
 	slices.SortFunc(list, func(a, b event.Refusal) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
 	return list[:min(len(list), maxListed)]
 }
@@ -224,7 +242,7 @@ func (s *Scanner) SaveReport(ctx context.Context, report event.Report) error {
 	report.RefusedCount, _ = s.CountRefused()
 	text, err := json.Marshal(report)
 	if err == nil {
-		_, err = exec(ctx, s.query, s.statements.SaveReport, s.opts.Instance, text)
+		_, err = exec(ctx, s.query, s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": text})
 	}
 	if err != nil {
 		return fmt.Errorf("writing a report: %w", err)

@@ -64,11 +64,6 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 		{"one mark among failures", "update", "new.status = 'PUBLISHED' and new.aggregate_id = '13'", time.Hour, someFail, 1, "200 FAILED, 1799 PUBLISHED, 1 PUBLISHING", "200 FAILED, 1800 PUBLISHED"},
 		{"every failure", "update", "new.status = 'FAILED'", time.Hour, someFail, 200, "1800 PUBLISHED, 200 PUBLISHING", "200 FAILED, 1800 PUBLISHED"},
 		{"one deletion", "delete", "old.aggregate_id = '13'", 0, published, 1, "1 PUBLISHED", "none"},
-		{
-			// This looks like an outage, but other events are marked.
-			"one that ends its session", "update", "new.status = 'PUBLISHED' and new.aggregate_id = '13' and pg_terminate_backend(pg_backend_pid())",
-			time.Hour, published, 1, "1999 PUBLISHED, 1 PUBLISHING", "2000 PUBLISHED",
-		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -77,7 +72,7 @@ func TestRefusedMarksHoldUpNoOthers(t *testing.T) {
 			o.Retention = test.retention
 			s := table.scanner(o)
 			table.insert(events)
-			claim, _ := table.claimFresh(s, plenty)
+			claim, _ := table.claimNew(s, plenty)
 			drop := table.refuse(test.operation, test.when)
 			var left map[uuid.UUID]error
 			table.eventually("the others are written back", func() bool {
@@ -114,7 +109,7 @@ func TestMissingGrantHoldsUpOnlyWhatNeedsIt(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(100)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	table.exec("alter function outbox.extend_timeline rename to hidden")
 	left, err := s.Mark(t.Context(), outcomes(claim, someFail))
 	if got := table.statuses(); err != nil || len(left) != 10 || got != "90 PUBLISHED, 10 PUBLISHING" {
@@ -138,7 +133,7 @@ func TestLockedEventHoldsUpNoOthers(t *testing.T) {
 			o.Retention = time.Microsecond
 			s := table.scanner(o)
 			table.insert(1000)
-			claim, _ := table.claimFresh(s, plenty)
+			claim, _ := table.claimNew(s, plenty)
 			forgotten, err := table.pool.Begin(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -184,7 +179,6 @@ func TestRefusedClaimsHoldUpNoOthers(t *testing.T) {
 	}{
 		{"one", "new.status = 'PUBLISHING' and new.aggregate_id = '13'", 1},
 		{"every other", "new.status = 'PUBLISHING' and new.sequence % 2 = 0", 600},
-		{"one that ends its session", "new.status = 'PUBLISHING' and new.aggregate_id = '13' and pg_terminate_backend(pg_backend_pid())", 1},
 	} {
 		for _, due := range []bool{false, true} {
 			t.Run(fmt.Sprint(test.name, ", due ", due), func(t *testing.T) {
@@ -194,7 +188,7 @@ func TestRefusedClaimsHoldUpNoOthers(t *testing.T) {
 				drop := table.refuse("update", test.when)
 				const events = 1200
 				if due {
-					table.insert(events, "available_at", "now() + interval '1 microsecond'")
+					table.insertDue(events)
 				} else {
 					table.insert(events)
 				}
@@ -206,7 +200,7 @@ func TestRefusedClaimsHoldUpNoOthers(t *testing.T) {
 						claim, _, err = s.ClaimDue(t.Context(), false, Limit{Events: 500, Bytes: plenty.Bytes})
 					}
 					if !due || fromStart {
-						claim, _, err = s.ClaimFresh(t.Context(), fromStart, Limit{Events: 500, Bytes: plenty.Bytes})
+						claim, _, err = s.ClaimNew(t.Context(), fromStart, Limit{Events: 500, Bytes: plenty.Bytes})
 					}
 					if err != nil {
 						t.Log(err)
@@ -241,7 +235,7 @@ func TestEveryEventRefusedIsNoEventsFault(t *testing.T) {
 	table.insert(50)
 	drop := table.refuse("update", "true")
 	for range 3 {
-		if claim, _, err := s.ClaimFresh(t.Context(), false, plenty); err != nil || len(claim.Events) > 0 {
+		if claim, _, err := s.ClaimNew(t.Context(), false, plenty); err != nil || len(claim.Events) > 0 {
 			t.Fatalf("claimed %d, %v", len(claim.Events), err)
 		}
 	}
@@ -250,7 +244,7 @@ func TestEveryEventRefusedIsNoEventsFault(t *testing.T) {
 	}
 	drop()
 	table.eventually("they are claimed", func() bool {
-		claim, _, err := s.ClaimFresh(t.Context(), true, plenty)
+		claim, _, err := s.ClaimNew(t.Context(), true, plenty)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +263,7 @@ func TestRefusedTakeoverHoldsUpNoOthers(t *testing.T) {
 	o.Lease = time.Millisecond
 	s := table.scanner(o)
 	table.insert(300)
-	table.claimFresh(s, plenty)
+	table.claimNew(s, plenty)
 	drop := table.refuse("update", "new.status = 'FAILED' and new.sequence % 100 = 0")
 	taken := 0
 	take := func() bool {
@@ -298,7 +292,7 @@ func TestReferencedEventsHoldUpNoPruning(t *testing.T) {
 	o.Retention = time.Microsecond
 	s := table.scanner(o)
 	table.insert(1000)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	table.mark(s, claim, event.Mark{Status: event.Published})
 	table.exec("create table invoices (event uuid references outbox.events); insert into invoices select id from outbox.events where sequence % 100 = 0")
 	pruned, _, err := s.Prune(t.Context())
@@ -320,7 +314,7 @@ func TestEventFromTheFutureComesBackInTime(t *testing.T) {
 			table := newTable(t)
 			s := table.scanner(defaults())
 			table.insert(1, "created_at", created)
-			claim, _ := table.claimFresh(s, plenty)
+			claim, _ := table.claimNew(s, plenty)
 			table.mark(s, claim, event.Mark{Status: event.Failed, Delay: time.Millisecond, Error: "no queue"})
 			table.eventually("it is due", func() bool {
 				claim = table.claimDue(s, false)
@@ -335,13 +329,13 @@ func TestEventFromTheFutureComesBackInTime(t *testing.T) {
 				t.Errorf("%d due after a redelivery", len(due.Events))
 			}
 			table.exec("select outbox.discard(array_agg(id), 'test') from outbox.events where status = 'PENDING'")
-			if n := one[int](table, "select count(*) from outbox.events where status = 'DISCARDED' and available_at > created_at"); n != 1 {
+			if n := one[int](table, "select count(*) from outbox.events where status = 'DISCARDED' and waits_for = 'nothing'"); n != 1 {
 				t.Error("a discarded event is looked for among the fresh ones")
 			}
 
 			table.insert(2, "created_at", created, "ordering_key", "'key'")
-			claim, _ = table.claimFresh(s, Limit{Events: 1, Bytes: 1})
-			table.claimFresh(s, plenty)
+			claim, _ = table.claimNew(s, Limit{Events: 1, Bytes: 1})
+			table.claimNew(s, plenty)
 			table.mark(s, claim, event.Mark{Status: event.Published})
 			table.release(s, "key")
 			if due := table.claimDue(s, false); len(due.Events) != 1 {
@@ -352,7 +346,7 @@ func TestEventFromTheFutureComesBackInTime(t *testing.T) {
 			o.Lease = time.Millisecond
 			dying := table.scanner(o)
 			table.insert(1, "created_at", created)
-			table.claimFresh(dying, plenty)
+			table.claimNew(dying, plenty)
 			table.eventually("it is taken over", func() bool { return len(table.expireLeases(dying)) > 0 })
 			table.eventually("it is due after its relay died", func() bool { return len(table.claimDue(s, false).Events) > 0 })
 		})

@@ -30,8 +30,8 @@ type Options struct {
 	BehindPooler      bool          // whether a pooler in transaction mode is between relay and server; pgbouncer is detected automatically
 }
 
-// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and only one may call Prune. The other
-// methods may be called by any goroutine. The Scanner starts no goroutine, but its connection pool does.
+// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and the same holds for Prune, for Sweep
+// and for MoveBookmarks. The other methods may be called by any goroutine. The Scanner starts no goroutine, but its connection pool does.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements
@@ -40,25 +40,18 @@ type Scanner struct {
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
 	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
 
-	// The table has two indexes of unpublished events. The next claim continues where the last one ended, so that it does not read the same
-	// index entries again.
-	frontier    frontier    // position in the index of new events: a sequence number
-	dueFrontier dueFrontier // position in the index of retries and scheduled events: a time
+	frontier       frontier                 // where the next claim begins its search; only for the goroutine that claims
+	sharedFrontier atomic.Pointer[frontier] // a copy for other goroutines
 
 	searchFromStart atomic.Bool  // whether SearchFromStart was called after the last claim
 	statsResetTime  atomic.Value // when PostgreSQL last reset its statistics, as text; it changes if the server crashes or is replaced
 
-	lowestUnpublished atomic.Int64 // lowest sequence number in the index of new events, when a claim last searched it from the start
-	claimedEnd        atomic.Int64 // ExpireLeases searches new events only below this sequence number, because later ones are not claimed yet
-
 	candidateLimit candidateLimit
-	prunePosition  prunePosition
-	failedClaims   int          // number of claims that have failed since the last successful one
-	failedMarks    atomic.Int32 // number of calls of Mark that have failed since the last successful one
-
-	// These lists contain events whose rows the database refuses to change, although it changes other rows. There is a list for each
-	// operation: claiming events, writing their outcomes, and taking them over from a dead relay.
-	refusedClaims, refusedMarks, refusedTakeovers refusedEvents
+	pruner         pruner
+	sweep          sweep
+	busyKeys       chan string // ordering keys whose bookmarks should be moved
+	refused        refusedEvents
+	maxCounted     int // the gauges count up to this many events in each state, and estimate the rest
 }
 
 // MinConns is the minimum size of a Scanner's connection pool. These eight tasks may run a statement at the same time, and none should have
@@ -68,16 +61,13 @@ const MinConns = 8
 
 // New returns a Scanner with a connection pool of its own. The pool connects when it is first used. Call Close to close it.
 func New(ctx context.Context, poolConfig *pgxpool.Config, opts Options) (*Scanner, error) {
-	statements, err := sql.ForRelay(opts.Schema, opts.ContinueAfterDead)
+	statements, err := sql.ForRelay(opts.Schema)
 	if err != nil {
 		return nil, err
 	}
-	s := &Scanner{
-		opts: opts, statements: statements, frontier: newFrontier(), candidateLimit: newCandidateLimit(),
-		refusedClaims:    refusedEvents{operation: "claiming"},
-		refusedMarks:     refusedEvents{operation: "marking"},
-		refusedTakeovers: refusedEvents{operation: "taking over from a dead relay"},
-	}
+	s := &Scanner{opts: opts, statements: statements, candidateLimit: newCandidateLimit(), busyKeys: make(chan string, 100), maxCounted: 50_000}
+	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
+	s.setFrontier(frontier{})
 	s.behindPooler.Store(opts.BehindPooler)
 	poolConfig = poolConfig.Copy()
 	poolConfig.MaxConns = max(poolConfig.MaxConns, MinConns)

@@ -37,7 +37,7 @@ func TestSuppressedClaimsHoldUpNoOthers(t *testing.T) {
 	table.insert(30)
 	claimed := 0
 	claim := func() {
-		got, _, err := s.ClaimFresh(t.Context(), true, Limit{Events: 50, Bytes: 1 << 20})
+		got, _, err := s.ClaimNew(t.Context(), true, Limit{Events: 50, Bytes: 1 << 20})
 		if err != nil {
 			t.Error(err)
 		}
@@ -60,7 +60,7 @@ func TestSuppressedMarksAreRetried(t *testing.T) {
 			table := newTable(t)
 			s := table.scanner(defaults())
 			table.insert(100)
-			claim, _ := table.claimFresh(s, plenty)
+			claim, _ := table.claimNew(s, plenty)
 			drop := table.suppress("new.status <> 'PUBLISHING' and new.aggregate_id in ('1', '2')") // someFail lets event 1 fail
 			left, err := s.Mark(t.Context(), outcomes(claim, outcome))
 			if err != nil || len(left) != 2 {

@@ -20,9 +20,9 @@ func TestTimelineHasEachFailedAttempt(t *testing.T) {
 	table.insert(1)
 	attempt := func(outcome event.Mark) {
 		t.Helper()
-		table.exec("update outbox.events set available_at = created_at where status <> 'DEAD'")
+		table.exec("update outbox.events set waits_for = 'relay', available_at = created_at where status <> 'DEAD'")
 		table.exec("update outbox.events set status = 'PENDING' where status = 'FAILED'")
-		claim, _, err := s.ClaimFresh(t.Context(), true, plenty)
+		claim, _, err := s.ClaimNew(t.Context(), true, plenty)
 		if err != nil || len(claim.Events) != 1 {
 			t.Fatalf("%+v, %v", claim, err)
 		}
@@ -53,7 +53,7 @@ func TestTimelineOfTheHappyPathIsNull(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(2)
-	claim, _ := table.claimFresh(s, plenty)
+	claim, _ := table.claimNew(s, plenty)
 	_, err := s.Mark(t.Context(), []event.Mark{
 		{ID: claim.Events[0].ID, ClaimID: claim.ID, Status: event.Published},
 		{ID: claim.Events[1].ID, ClaimID: claim.ID, Status: event.Dead, Verdict: event.Unsendable},
@@ -84,7 +84,7 @@ func TestExpiredLeaseIsInTheTimeline(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	table.insert(1)
-	table.claimFresh(s, plenty)
+	table.claimNew(s, plenty)
 	table.exec("update outbox.events set claim_expires_at = now()")
 	table.expireLeases(s)
 	const want = "1 lease_expired 1 the relay that had claimed this event died or was stopped"

@@ -32,12 +32,14 @@ func ExpectedDefinitions(schema string) (*Definitions, error) {
 	expected := &Definitions{
 		Functions: map[string]string{},
 		Indexes: map[string]string{
-			"events_pkey":   "btree (id)",
-			"events_fresh":  "btree (sequence) WHERE ((published_at IS NULL) AND (available_at <= created_at))",
-			"events_due":    "btree (available_at) WHERE ((published_at IS NULL) AND (available_at > created_at))",
-			"events_by_key": "btree (ordering_key, sequence) WHERE ((published_at IS NULL) AND ((ordering_key)::text <> ''::text))",
-			"events_held": "btree (ordering_key) WHERE ((published_at IS NULL) AND (available_at = 'infinity'::timestamp with time zone) AND " +
-				"((ordering_key)::text <> ''::text))",
+			"events_pkey": "btree (id)",
+			"events_new":  "btree (sequence) WHERE (waits_for = 'relay'::text)",
+			"events_due":  "btree (available_at, sequence) WHERE (waits_for = ANY (ARRAY['time'::text, 'destination'::text]))",
+			"events_parked": "btree (waits_for, waits_on, sequence) WHERE ((waits_for <> ALL (ARRAY['relay'::text, 'time'::text])) AND " +
+				"(published_at IS NULL))",
+			"events_by_key": "btree (ordering_key, ordered_from, sequence) WHERE (((ordering_key)::text <> ''::text) AND " +
+				"(finished_at IS NULL) AND (NOT skipped))",
+			"events_finished": "btree (finished_at, sequence) WHERE (finished_at IS NOT NULL)",
 		},
 	}
 	for _, name := range migrations {

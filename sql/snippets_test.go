@@ -66,8 +66,9 @@ func TestArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	runSnippet(t, url, "psql", snippetsOf(t, "../docs/commands.md")["psql archive"])
-	exec(t, conn, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, published_at, available_at)
-		values ('order', '1', 'sent', '{}', 'PUBLISHED', now(), now()), ('order', '1', 'not sent', '{}', 'DISCARDED', null, 'infinity')`)
+	exec(t, conn, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, published_at, finished_at, waits_for)
+		values ('order', '1', 'sent', '{}', 'PUBLISHED', now(), now(), 'nothing'),
+			('order', '1', 'not sent', '{}', 'DISCARDED', null, now(), 'nothing')`)
 	exec(t, conn, "delete from outbox.events")
 	if kept := one[[]string](t, conn, "select array_agg(event_type::text) from archive.events"); !slices.Equal(kept, []string{"sent"}) {
 		t.Errorf("the archive has %q", kept)

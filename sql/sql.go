@@ -40,21 +40,17 @@ func render(name, text string, data map[string]any) (string, error) {
 
 // templateData returns the values that the SQL files can use, as in {{.schema}}. Names of tables and other objects are quoted as
 // identifiers. If the key ends in _literal, they are quoted as string literals instead.
-//
-// continue_after_dead is an SQL expression that is true if the relays run with --after-dead=continue. They then publish events although an
-// earlier one with the same ordering key is DEAD. The expression reads this setting from the relays' latest reports. A relay knows its own
-// setting, so ForRelay replaces the expression by true or false.
 func templateData(schema string) map[string]any {
 	return map[string]any{
-		"continue_after_dead": "exists (select from " + pgx.Identifier{schema, "relays"}.Sanitize() +
-			" where reported_at > now() - interval '3 minutes' and report->>'after_dead' = 'continue')",
+		"clock_tolerance":          "3 seconds", // how far the clock of a producer may be ahead of the database's
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"doorbell":                 DoorbellLockKey(schema),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
 		"schema_literal":           quoteLiteral(schema),
 		"table_literal":            quoteLiteral(pgx.Identifier{schema, "events"}.Sanitize()),
-		"fresh_literal":            quoteLiteral(pgx.Identifier{schema, "events_fresh"}.Sanitize()),
+		"new_literal":              quoteLiteral(pgx.Identifier{schema, "events_new"}.Sanitize()),
 		"due_literal":              quoteLiteral(pgx.Identifier{schema, "events_due"}.Sanitize()),
+		"parked_literal":           quoteLiteral(pgx.Identifier{schema, "events_parked"}.Sanitize()),
 		"sequence_literal":         quoteLiteral(pgx.Identifier{schema, "events_sequence_seq"}.Sanitize()),
 	}
 }

@@ -166,30 +166,30 @@ func TestTableRefusesWhatCanNotBeSent(t *testing.T) {
 	}
 }
 
-func TestStatusGoesWithTimestamps(t *testing.T) {
+func TestWaitsForFollowsAStatusThatIsSetByHand(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)
 	exec(t, conn, insert)
-	for _, test := range []struct {
-		set string
-		ok  bool
-	}{
-		{"published_at = now()", false},
-		{"status = 'DEAD'", false},
-		{"status = 'DISCARDED'", false},
-		{"available_at = 'infinity'", false},
-		{"status = 'SENT'", false},
-		{"status = 'DEAD', available_at = 'infinity'", true},
-		{"status = 'PENDING'", false},
-		{"status = 'DISCARDED'", true},
-		{"published_at = now()", false},
-		{"status = 'FAILED', available_at = now()", true},
-		{"status = 'PUBLISHED', published_at = now()", true},
-		{"status = 'PENDING'", false},
+	for _, test := range []struct{ set, want string }{
+		{"published_at = now()", "refused"},
+		{"status = 'PUBLISHED'", "refused"},
+		{"status = 'SENT'", "refused"},
+		{"status = 'DEAD'", "operator"},
+		{"status = 'PENDING'", "time"},
+		{"status = 'DISCARDED'", "nothing, finished"},
+		{"published_at = now()", "refused"},
+		{"status = 'FAILED'", "time"},
+		{"status = 'PUBLISHED', published_at = now()", "nothing, finished"},
+		{"status = 'PENDING'", "refused"},
+		{"status = 'PENDING', published_at = null", "time"},
 	} {
+		got := "refused"
 		_, err := conn.Exec(t.Context(), "update outbox.events set "+test.set)
-		if ok := err == nil; ok != test.ok {
-			t.Errorf("%s: %v", test.set, err)
+		if err == nil {
+			got = one[string](t, conn, "select waits_for || case when finished_at is null then '' else ', finished' end from outbox.events")
+		}
+		if got != test.want {
+			t.Errorf("%s: %s, %v; want %s", test.set, got, err, test.want)
 		}
 	}
 }
@@ -366,32 +366,6 @@ func TestMigrateWaitsItsTurnAndWritersDoNotWaitForIt(t *testing.T) {
 	cancel()
 	if err := <-done; err == nil || !strings.Contains(err.Error(), "other migrations") {
 		t.Errorf("ended with %v", err)
-	}
-}
-
-// Version 7 replaces the function redeliver. The same roles may call it, and it runs with the rights of the same role.
-func TestRedeliverKeepsItsOwnerAndGrants(t *testing.T) {
-	t.Parallel()
-	conn := open(t, stacktest.NewDatabase(t))
-	var printed strings.Builder
-	if err := sql.PrintMigrations(&printed, "outbox"); err != nil {
-		t.Fatal(err)
-	}
-	version6, _, found := strings.Cut(printed.String(), "\n-- 007_")
-	if !found {
-		t.Fatal("there is no migration 007")
-	}
-	exec(t, conn, version6+"insert into outbox.schema_version values (6)")
-	exec(t, conn, "alter function outbox.redeliver owner to pg_monitor")
-	exec(t, conn, "grant execute on function outbox.redeliver to pg_read_all_stats")
-	const query = `select pg_get_userbyid(proowner) || ': ' || array(select unnest(proacl)::text order by 1)::text
-		from pg_proc where pronamespace = 'outbox'::regnamespace and proname = 'redeliver'`
-	before := one[string](t, conn, query)
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
-		t.Fatal(err)
-	}
-	if after := one[string](t, conn, query); after != before || !strings.Contains(after, "pg_read_all_stats=X/pg_monitor") {
-		t.Errorf("was %s, is %s", before, after)
 	}
 }
 

@@ -4,20 +4,17 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"unicode"
 )
 
-// Statements contains the SQL statements that relays execute. Each field is the text of the file with its name: ClaimFresh is
-// statement/claim_fresh.sql. The comment at the top of each file describes the parameters, in the order of the arguments, and the columns
-// of the result.
+// Statements contains the SQL statements that relays execute. Each field is the text of the file with its name: ClaimNew is
+// statement/claim_new.sql. The comment at the top of each file describes the parameters, which are passed as pgx.StrictNamedArgs, and the
+// columns of the result.
 type Statements struct {
-	ClaimFresh       string
-	ClaimNotified    string
+	ClaimNew         string
 	ClaimDue         string
-	ClaimOne         string
+	ClaimByID        string
 	FindClaimable    string
 	FindExpired      string
 	ExpireLeases     string
@@ -30,24 +27,17 @@ type Statements struct {
 	FindLocked       string
 	RetryWaiting     string
 	Release          string
-	FindReleasable   string
+	Sweep            string
+	MoveBookmarks    string
 	Prune            string
 	FindPrunable     string
-	PruneRows        string
+	PruneBookmarks   string
 	Gauges           string
 	SaveReport       string
 }
 
-// ForSchema returns the Statements for a process that is not a relay, such as `outbox-relay prune`.
-func ForSchema(schema string) (*Statements, error) { return load[Statements](templateData(schema)) }
-
-// ForRelay returns the Statements for a relay. continueAfterDead is its setting --after-dead: if it is true, events are published although
-// an earlier one with the same ordering key is DEAD; if it is false, they wait.
-func ForRelay(schema string, continueAfterDead bool) (*Statements, error) {
-	data := templateData(schema)
-	data["continue_after_dead"] = strconv.FormatBool(continueAfterDead)
-	return load[Statements](data)
-}
+// ForRelay returns the Statements for a schema.
+func ForRelay(schema string) (*Statements, error) { return load[Statements](templateData(schema)) }
 
 // OperatorStatements contains the SQL statements with which people inspect and change events, through the commands and the HTTP API.
 type OperatorStatements struct {
@@ -63,6 +53,7 @@ type OperatorStatements struct {
 	FindRefusal        string
 	Redeliver          string
 	Discard            string
+	SortNewestFirst    string
 	CountPrunable      string
 	CountFailures      string
 	ListAudit          string
@@ -93,8 +84,8 @@ func ForDoctor(schema string) (*DoctorStatements, error) {
 	return load[DoctorStatements](templateData(schema))
 }
 
-// load returns a struct of type T, whose fields are all strings. It reads each field from the SQL file with its name: ClaimFresh from
-// claim_fresh.sql. The files are templates, and data contains the values to insert.
+// load returns a struct of type T, whose fields are all strings. It reads each field from the SQL file with its name: ClaimNew from
+// claim_new.sql. The files are templates, and data contains the values to insert.
 func load[T any](data map[string]any) (*T, error) {
 	var statements T
 	fields := reflect.ValueOf(&statements).Elem()
@@ -104,34 +95,24 @@ func load[T any](data map[string]any) (*T, error) {
 		if err != nil {
 			return nil, fmt.Errorf("reading embedded SQL: %w", err)
 		}
-		rendered, err := render(name, string(text), data)
+		rendered, err := render(name, commentLine.ReplaceAllString(string(text), ""), data)
 		if err != nil {
 			return nil, err
 		}
-		fields.Field(i).SetString(numberParameters(rendered))
+		fields.Field(i).SetString(rendered)
 	}
 	return &statements, nil
 }
 
-var parameter = regexp.MustCompile(`@[a-z_]+`)
+// commentLine matches a line that contains only a comment. These are removed, because pgx searches the whole text for named parameters at
+// each execution.
+var commentLine = regexp.MustCompile(`(?m)^ *--.*\n`)
 
-// numberParameters replaces the named parameters of a statement, such as @max_events, by $1, $2 and so on, in the order in which they first
-// occur. They first occur in the comment at the top of the SQL file, so the arguments must be in the order of that comment.
-func numberParameters(statement string) string {
-	var names []string
-	return parameter.ReplaceAllStringFunc(statement, func(name string) string {
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-		return "$" + strconv.Itoa(slices.Index(names, name)+1)
-	})
-}
-
-// snakeCase turns ClaimFresh into claim_fresh.
+// snakeCase turns ClaimNew into claim_new.
 func snakeCase(name string) string {
 	var b strings.Builder
 	for i, r := range name {
-		if i > 0 && unicode.IsUpper(r) {
+		if i > 0 && unicode.IsUpper(r) && !unicode.IsUpper(rune(name[i-1])) {
 			b.WriteByte('_')
 		}
 		b.WriteRune(unicode.ToLower(r))

@@ -43,24 +43,28 @@ func New(db Querier, schema string) (*Outbox, error) {
 
 // databaseTime returns the current time of the database's clock, which also sets created_at and the other times of events.
 func (o *Outbox) databaseTime(ctx context.Context) (now time.Time, err error) {
-	if err = o.queryRow(ctx, "select clock_timestamp()", nil, &now); err != nil {
+	if now, err = queryRow(ctx, o, "select clock_timestamp()", nil, pgx.RowTo[time.Time]); err != nil {
 		return now, fmt.Errorf("reading the database's clock: %w", o.explain(err))
 	}
 	return now, nil
 }
 
 // query runs a statement and returns its rows, each converted by readRow.
-func query[T any](ctx context.Context, o *Outbox, statement string, args []any, readRow pgx.RowToFunc[T]) ([]T, error) {
-	rows, err := o.db.Query(ctx, statement, append([]any{pgx.QueryExecModeExec}, args...)...)
+func query[T any](ctx context.Context, o *Outbox, statement string, args pgx.StrictNamedArgs, readRow pgx.RowToFunc[T]) ([]T, error) {
+	rows, err := o.db.Query(ctx, statement, pgx.QueryExecModeExec, args)
 	if err != nil {
 		return nil, err
 	}
 	return pgx.CollectRows(rows, readRow)
 }
 
-// queryRow runs a statement that returns one row, and scans its columns into targets.
-func (o *Outbox) queryRow(ctx context.Context, statement string, args []any, targets ...any) error {
-	return o.db.QueryRow(ctx, statement, append([]any{pgx.QueryExecModeExec}, args...)...).Scan(targets...)
+// queryRow runs a statement and returns its first row, converted by readRow. If there is none, the error is pgx.ErrNoRows.
+func queryRow[T any](ctx context.Context, o *Outbox, statement string, args pgx.StrictNamedArgs, readRow pgx.RowToFunc[T]) (row T, err error) {
+	rows, err := o.db.Query(ctx, statement, pgx.QueryExecModeExec, args)
+	if err != nil {
+		return row, err
+	}
+	return pgx.CollectOneRow(rows, readRow)
 }
 
 // explain returns an error that says what to do, if err is a common error of PostgreSQL. Otherwise, it returns err. Appendix A of

@@ -29,20 +29,8 @@ const maxAuditIDs = 20
 // Audit returns up to limit changes by operators, the newest first. before is the ID of the last entry on the previous page, or 0 for the
 // first page.
 func (o *Outbox) Audit(ctx context.Context, before int64, limit int) ([]AuditEntry, error) {
-	args := []any{before, limit, maxAuditIDs}
-	entries, err := query(ctx, o, o.sql.ListAudit, args, func(row pgx.CollectableRow) (e AuditEntry, err error) {
-		var ids []string
-		if err := row.Scan(&e.ID, &e.At, &e.Action, &e.DBUser, &e.OSUser, &e.Reason, &e.Queue, &e.Events, &ids); err != nil {
-			return e, err
-		}
-		e.EventIDs = make([]uuid.UUID, len(ids))
-		for i, id := range ids {
-			if e.EventIDs[i], err = uuid.Parse(id); err != nil {
-				return e, err
-			}
-		}
-		return e, nil
-	})
+	args := pgx.StrictNamedArgs{"before": before, "max_entries": limit, "max_ids": maxAuditIDs}
+	entries, err := query(ctx, o, o.sql.ListAudit, args, pgx.RowToStructByName[AuditEntry])
 	if err != nil {
 		return nil, fmt.Errorf("reading the changes by operators: %w", o.explain(err))
 	}

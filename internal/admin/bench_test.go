@@ -16,11 +16,12 @@ import (
 func BenchmarkFiveMillion(b *testing.B) {
 	table := newBench(b)
 	table.exec(`insert into events (id, created_at, available_at, aggregate_type, aggregate_id, event_type, payload,
-			status, published_at, last_error, timeline)
+			status, waits_for, finished_at, published_at, last_error, timeline)
 		select ('0' || to_hex((extract(epoch from t) * 1000)::bigint) || '7' || substr(gen_random_uuid()::text, 16))::uuid, t,
-			case when kind in ('DEAD', 'DISCARDED') then 'infinity' when kind = 'FAILED' then now() + interval '1 hour' else t end,
+			case when kind = 'FAILED' then now() + interval '1 hour' else t end,
 			'order', (n % 100000)::text, 'order.' || n % 10, json_build_object('number', n, 'text', repeat('x', 50)),
-			kind, case when kind = 'PUBLISHED' then t + interval '2 ms' end,
+			kind, case kind when 'PENDING' then 'relay' when 'FAILED' then 'time' when 'DEAD' then 'operator' else 'nothing' end,
+			case when kind in ('PUBLISHED', 'DISCARDED') then t + interval '2 ms' end, case when kind = 'PUBLISHED' then t + interval '2 ms' end,
 			case when kind in ('FAILED', 'DEAD') then 'no queue is bound to exchange "outbox" with routing key "order"' end,
 			case when kind in ('FAILED', 'DEAD')
 			     then jsonb_build_array(jsonb_build_object('n', 1, 'at', t, 'outcome', 'returned')) end
@@ -91,7 +92,7 @@ func BenchmarkFiveMillion(b *testing.B) {
 		_, err := ReadStatus(b.Context(), table.conn, table.schema)
 		return err
 	})
-	relay := table.relay(false)
+	relay := table.relay()
 	measure("scrape", func() error {
 		_, err := relay.ReadGauges(b.Context())
 		return err

@@ -16,7 +16,7 @@ import (
 
 // Selection selects the events to redeliver or discard, either by their ids or with a filter.
 type Selection struct {
-	IDs    []uuid.UUID // the events, in the order in which they are changed; nil selects all events that match Filter, the oldest first
+	IDs    []uuid.UUID // the events, in the order in which they are redelivered; nil selects all that match Filter, the oldest first
 	Filter Filter      // if IDs is set, only Filter.Statuses is used: events that have another status by now are not changed
 }
 
@@ -111,7 +111,8 @@ func (o *Outbox) Preview(ctx context.Context, s Selection, isRedelivery bool, qu
 	if err != nil {
 		return nil, fmt.Errorf("previewing the events: %w", o.explain(err))
 	}
-	if err := o.queryRow(ctx, o.sql.CountFollowing, []any{ids, MaxCountedWaiting}, &p.Following); err != nil {
+	args := pgx.StrictNamedArgs{"event_ids": ids, "max_counted": MaxCountedWaiting}
+	if p.Following, err = queryRow(ctx, o, o.sql.CountFollowing, args, pgx.RowTo[int]); err != nil {
 		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(err))
 	}
 	if isRedelivery {
@@ -129,7 +130,7 @@ func (o *Outbox) Preview(ctx context.Context, s Selection, isRedelivery bool, qu
 		}
 		warning := fmt.Sprintf("%d of type %s would stay as they are: %s", g.Count, g.Type, g.Status)
 		if g.Status == event.Pending {
-			warning += " (but those without an ordering key whose available_at is infinity would be sent)"
+			warning += " (but those whose available_at is infinity would be sent)"
 		}
 		p.Warnings = append(p.Warnings, warning)
 	}
@@ -147,12 +148,20 @@ func (o *Outbox) countSelected(ctx context.Context, s Selection) (*Preview, erro
 	if s.IDs != nil {
 		ids = uuidTexts(s.IDs)
 	}
-	args := append([]any{ids == nil && s.Filter.unpublishedOnly(), ids, batchSize}, s.Filter.args()[:]...)
-	p := &Preview{Warnings: []string{}}
-	args = append(args, lowest.String(), highest.String())
-	p.Groups, err = query(ctx, o, o.sql.Preview, args, func(row pgx.CollectableRow) (g PreviewGroup, err error) {
-		return g, row.Scan(&g.Type, &g.Status, &g.Count, &g.Oldest, &g.Newest, &p.Count, &p.Oldest, &p.Newest)
+	args := s.Filter.addArgs(pgx.StrictNamedArgs{
+		"unpublished_only": ids == nil && s.Filter.unpublishedOnly(), "event_ids": ids, "max_groups": batchSize,
+		"lowest_id": lowest.String(), "highest_id": highest.String(),
 	})
+	type groupRow struct {
+		PreviewGroup
+		TotalCount               int64
+		TotalOldest, TotalNewest *time.Time
+	}
+	rows, err := query(ctx, o, o.sql.Preview, args, pgx.RowToStructByName[groupRow])
+	p := &Preview{Groups: make([]PreviewGroup, len(rows)), Warnings: []string{}}
+	for i, row := range rows {
+		p.Groups[i], p.Count, p.Oldest, p.Newest = row.PreviewGroup, row.TotalCount, row.TotalOldest, row.TotalNewest
+	}
 	return p, err
 }
 
@@ -173,48 +182,52 @@ func (o *Outbox) idsToCheck(ctx context.Context, s Selection) ([]string, error) 
 	return ids, nil
 }
 
+// redeliveryRisks is the row of sql/statement/redelivery_warnings.sql.
+type redeliveryRisks struct {
+	LaterEventsRead  int        // number of newer events read for OvertakenCount, at most maxLaterEvents
+	OvertakenCount   int        // number of events that are older than a PUBLISHED event of the same aggregate
+	OvertakenID      *string    // one of these events
+	ForgottenCount   int        // number of events that consumers may handle again, because their inbox rows may be deleted
+	ForgottenID      *string    // one of these events
+	OldestInboxRowAt *time.Time // when the oldest row of the inbox table was inserted; nil if the table is empty
+	SingleQueueCount int        // number of events that were redelivered to only one queue, and have not reached it
+	ExampleQueue     *string    // the queue of one of these events
+}
+
 // redeliveryWarnings returns warnings about events that consumers would handle a second time, or after newer events. It also warns if
 // events would reach other queues than the user may expect. The parameter queue names the only queue to which the events will be sent
 // again; "" means all queues. redeliveryWarnings checks only the events in ids. These are all selected events, or if a filter selects very
 // many, the newest of them.
 func (o *Outbox) redeliveryWarnings(ctx context.Context, s Selection, p *Preview, ids []string, queue string) ([]string, error) {
-	var laterEventsRead int         // number of newer events read for overtakenCount, at most maxLaterEvents
-	var overtakenCount int          // number of events that are older than a PUBLISHED event of the same aggregate
-	var overtakenID *string         // one of these events
-	var forgottenCount int          // number of events that consumers may handle again, because their inbox rows may be deleted
-	var forgottenID *string         // one of these events
-	var oldestInboxRowAt *time.Time // when the oldest row of the inbox table was inserted; nil if the table is empty
-	var singleQueueCount int        // number of events that were redelivered to only one queue, and have not reached it
-	var exampleQueue *string        // the queue of one of these events
-	err := o.queryRow(ctx, o.sql.RedeliveryWarnings, []any{ids, maxLaterEvents},
-		&laterEventsRead, &overtakenCount, &overtakenID, &forgottenCount, &forgottenID, &oldestInboxRowAt, &singleQueueCount, &exampleQueue)
+	args := pgx.StrictNamedArgs{"event_ids": ids, "max_later": maxLaterEvents}
+	risks, err := queryRow(ctx, o, o.sql.RedeliveryWarnings, args, pgx.RowToStructByName[redeliveryRisks])
 	if err != nil {
 		return nil, err
 	}
 	warnings := []string{}
 	if queue != "" {
 		warnings = append(warnings, fmt.Sprintf("if RabbitMQ has no queue %q, the events will fail, and their last error will say so", queue))
-	} else if singleQueueCount > 0 {
+	} else if risks.SingleQueueCount > 0 {
 		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and have not "+
-			"reached it: unless you name it again, each queue that is bound for them gets them", singleQueueCount, *exampleQueue))
+			"reached it: unless you name it again, each queue that is bound for them gets them", risks.SingleQueueCount, *risks.ExampleQueue))
 	}
 	if p.Count > maxCheckedEvents && s.IDs == nil {
 		warnings = append(warnings, fmt.Sprintf("only the newest %d events were checked for the warnings below", maxCheckedEvents))
 	}
-	if laterEventsRead == maxLaterEvents {
+	if risks.LaterEventsRead == maxLaterEvents {
 		warnings = append(warnings, fmt.Sprintf("many events were created later, and only the first %d of them were checked for "+
 			"whether one of the same aggregate is already PUBLISHED", maxLaterEvents))
 	}
-	if overtakenCount > 0 {
+	if risks.OvertakenCount > 0 {
 		warnings = append(warnings, fmt.Sprintf("%d of them are older than an event of the same aggregate that is PUBLISHED "+
-			"already, such as %s: a consumer that relies on the order of events may replace newer data with older", overtakenCount, *overtakenID))
+			"already, such as %s: a consumer that relies on the order of events may replace newer data with older", risks.OvertakenCount, *risks.OvertakenID))
 	}
-	if forgottenCount > 0 {
+	if risks.ForgottenCount > 0 {
 		warnings = append(warnings, fmt.Sprintf("%d of them are older than the oldest row of the inbox table (%s), such as %s: "+
 			"consumers that have handled them may not remember it, and handle them again",
-			forgottenCount, oldestInboxRowAt.Format(time.RFC3339), *forgottenID))
+			risks.ForgottenCount, risks.OldestInboxRowAt.Format(time.RFC3339), *risks.ForgottenID))
 	}
-	if oldestInboxRowAt == nil && slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return g.Status == event.Published }) {
+	if risks.OldestInboxRowAt == nil && slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return g.Status == event.Published }) {
 		warnings = append(warnings, "consumers may already have received the PUBLISHED events, and the inbox table here is empty: make sure that "+
 			"consumers remember in another way which events they have handled")
 	}
@@ -239,30 +252,48 @@ func (o *Outbox) Redeliver(ctx context.Context, s Selection, options ChangeOptio
 		size, rate = int(min(max(options.Rate, 1), batchSize)), options.Rate
 	}
 	var nextBatchAt time.Time
-	statuses := s.Filter.args()[0]
-	return o.forEachBatch(ctx, s, size, func(ids []uuid.UUID) error {
+	args := pgx.StrictNamedArgs{
+		"reason": options.Reason, "rate": rate, "os_user": nullIfEmpty(options.OSUser), "queue": nullIfEmpty(options.Queue),
+		"statuses": s.Filter.statusTexts(),
+	}
+	return o.forEachBatch(ctx, s, size, true, func(ids []uuid.UUID) error {
 		if err := sleepUntil(ctx, nextBatchAt); err != nil {
 			return err
 		}
 		if options.Rate > 0 {
 			nextBatchAt = time.Now().Add(event.ToDuration(float64(len(ids)) / options.Rate))
 		}
-		args := []any{options.Reason, rate, nullIfEmpty(options.OSUser), nullIfEmpty(options.Queue), statuses}
 		return o.changeBatch(ctx, "sending events again", o.sql.Redeliver, ids, args, report)
 	})
 }
 
 // Discard discards the selected events, so that they are never sent. It changes up to a thousand events in one transaction, and then calls
 // report with the results. If ctx is done, the remaining events are not changed.
+//
+// Discard begins with the newest event. Each transaction releases the events that waited for the discarded ones, so in another order relays
+// would send events that are about to be discarded.
 func (o *Outbox) Discard(ctx context.Context, s Selection, options ChangeOptions, report func([]ChangeResult)) error {
-	statuses := s.Filter.args()[0]
-	return o.forEachBatch(ctx, s, batchSize, func(ids []uuid.UUID) error {
-		return o.changeBatch(ctx, "discarding events", o.sql.Discard, ids, []any{options.Reason, nullIfEmpty(options.OSUser), statuses}, report)
+	args := pgx.StrictNamedArgs{"reason": options.Reason, "os_user": nullIfEmpty(options.OSUser), "statuses": s.Filter.statusTexts()}
+	if s.IDs != nil {
+		var err error
+		s.IDs, err = query(ctx, o, o.sql.SortNewestFirst, pgx.StrictNamedArgs{"event_ids": uuidTexts(s.IDs)}, pgx.RowTo[uuid.UUID])
+		if err != nil {
+			return fmt.Errorf("discarding events: %w", o.explain(err))
+		}
+	} else if len(s.Filter.Statuses) > 1 { // with PUBLISHED events, which can't be discarded anyway, List would sort by id
+		s.Filter.Statuses = slices.DeleteFunc(slices.Clone(s.Filter.Statuses), func(status event.Status) bool { return status == event.Published })
+		if len(s.Filter.Statuses) == 0 {
+			return nil
+		}
+	}
+	return o.forEachBatch(ctx, s, batchSize, false, func(ids []uuid.UUID) error {
+		return o.changeBatch(ctx, "discarding events", o.sql.Discard, ids, args, report)
 	})
 }
 
-// forEachBatch splits the selected events into batches of up to size events, and calls change with the ids of each batch.
-func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, change func([]uuid.UUID) error) error {
+// forEachBatch splits the selected events into batches of up to size events, and calls change with the ids of each batch. oldestFirst
+// is the order of events that are selected by a filter.
+func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, oldestFirst bool, change func([]uuid.UUID) error) error {
 	changeAll := func(ids []uuid.UUID) error {
 		for batch := range slices.Chunk(ids, size) {
 			if err := change(batch); err != nil {
@@ -275,7 +306,7 @@ func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, change
 		return changeAll(s.IDs)
 	}
 	// With some statuses PostgreSQL reads all remaining events for each page, so request large pages.
-	page := PageRequest{Limit: maxPinnedEvents, OldestFirst: true}
+	page := PageRequest{Limit: maxPinnedEvents, OldestFirst: oldestFirst}
 	for {
 		list, err := o.List(ctx, s.Filter, page)
 		if err != nil {
@@ -297,11 +328,12 @@ func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, change
 // changeBatch runs a statement that changes the events with these ids, and calls report with the results. If PostgreSQL returns an error
 // because of some events, changeBatch changes only the others. operation describes the statement in the returned error, such as "discarding
 // events".
-func (o *Outbox) changeBatch(ctx context.Context, operation, statement string, ids []uuid.UUID, args []any, report func([]ChangeResult)) error {
-	err := scanner.Bisect(ctx, ids, 0, func(ctx context.Context, ids []uuid.UUID) error {
-		results, err := query(ctx, o, statement, append([]any{uuidTexts(ids)}, args...), func(row pgx.CollectableRow) (r ChangeResult, err error) {
-			return r, row.Scan((*[16]byte)(&r.ID), &r.Changed, &r.Error)
-		})
+func (o *Outbox) changeBatch(
+	ctx context.Context, operation, statement string, ids []uuid.UUID, args pgx.StrictNamedArgs, report func([]ChangeResult),
+) error {
+	err := scanner.Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
+		args["event_ids"] = uuidTexts(ids)
+		results, err := query(ctx, o, statement, args, pgx.RowToStructByName[ChangeResult])
 		if err == nil && len(ids) > 0 {
 			report(results)
 		}

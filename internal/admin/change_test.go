@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -98,9 +99,9 @@ func (b *bench) check(statement string, want map[event.Status]string) {
 			ids[i] = b.event(string(status))
 		}
 	}
-	args := []any{"why", nil, nil, nil, nil}
-	if statement == b.sql.Discard {
-		args = args[:3]
+	args := pgx.StrictNamedArgs{"reason": "why", "os_user": nil, "statuses": nil}
+	if statement == b.sql.Redeliver {
+		args["rate"], args["queue"] = nil, nil
 	}
 	err := b.changeBatch(b.tb.Context(), "trying", statement, ids, args, func(results []ChangeResult) {
 		for i, got := range errorTexts(results) {
@@ -193,8 +194,8 @@ func TestByFilterAllAndOnlyThoseTheOldestFirst(t *testing.T) {
 	t.Parallel()
 	const many = 2001
 	b := newBench(t)
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, available_at)
-		select 'a', n::text, case when n % 2 = 0 then 'even' else 'odd' end, '{}', 'DEAD', 'infinity' from generate_series(1, $1) n`, 2*many)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
+		select 'a', n::text, case when n % 2 = 0 then 'even' else 'odd' end, '{}', 'DEAD', 'operator' from generate_series(1, $1) n`, 2*many)
 	even := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}, EventType: "even"}}
 	p, err := b.Preview(t.Context(), even, true, "")
 	if err != nil || p.Count != many || len(p.Groups) != 1 || p.Groups[0].Type != "even" || len(p.Warnings) != 0 {
@@ -212,8 +213,8 @@ func TestByFilterAllAndOnlyThoseTheOldestFirst(t *testing.T) {
 		t.Error("not the oldest first")
 	}
 	const more = maxPinnedEvents - many + 1 // so that there is a second page
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, available_at)
-		select 'a', n::text, 'odd', '{}', 'DEAD', 'infinity' from generate_series(1, $1) n`, more)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
+		select 'a', n::text, 'odd', '{}', 'DEAD', 'operator' from generate_series(1, $1) n`, more)
 	odd := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}}}
 	n := 0
 	err = b.Discard(t.Context(), odd, ChangeOptions{Reason: "why"}, func(r []ChangeResult) { n += len(r) })
@@ -320,8 +321,8 @@ func TestReasonIsRequired(t *testing.T) {
 func TestPreviewCountsAllTypes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, available_at)
-		select 'order', n::text, 'order.' || n, '{}', 'DEAD', 'infinity' from generate_series(1, 1100) n`)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
+		select 'order', n::text, 'order.' || n, '{}', 'DEAD', 'operator' from generate_series(1, 1100) n`)
 	selection, err := b.Select(t.Context(), FilterParams{Status: []string{"DEAD"}}, false)
 	if err != nil {
 		t.Fatal(err)
@@ -387,7 +388,7 @@ func TestRedeliveryToOneQueue(t *testing.T) {
 	if err != nil || *list.Events[0].Queue != "billing" {
 		t.Errorf("%+v, %v", list, err)
 	}
-	b.exec("update events set status = 'FAILED', available_at = now() + interval '1 hour'")
+	b.exec("update events set status = 'FAILED', waits_for = 'time', available_at = now() + interval '1 hour'")
 	preview("", `1 of them were redelivered only to one queue, such as "billing", and have not reached it`)
 	d, err := b.Show(t.Context(), id, MaxServedPayload)
 	if err != nil || d.Timeline[0].Queue != "billing" || !strings.Contains(d.WhatNext, "outbox-relay redeliver --queue=billing "+id.String()) {

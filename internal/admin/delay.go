@@ -14,8 +14,7 @@ type Delay struct {
 	Cause       string  `json:"why"`                  // why the event was late; empty if it was on time
 }
 
-// measureDelay returns the delay of the event. It returns nil if the event is not PUBLISHED, or if it was published by an old version of
-// the relay, which did not store the time of the claim.
+// measureDelay returns the delay of the event. It returns nil if the event is not PUBLISHED, or if somebody has set this status by hand.
 func (d *Detail) measureDelay() *Delay {
 	if d.PublishedAt == nil || d.ClaimedAt == nil || d.Wake == nil {
 		return nil

@@ -37,6 +37,10 @@ func TestDelay(t *testing.T) {
 		"waited for its key": {
 			published("due", "1 min", "1 ms", "0", "ordering_key", "'k'", "held_at", "now()"), 59.999, 0.001, "due", "earlier event with the same ordering key",
 		},
+		"the producer's clock was ahead": {
+			published("scan", "4.1 s", "10 ms", "0", "rang", "true", "due_at", "timestamptz '2026-01-02 12:00+00' - interval '4 s'"),
+			3.99, 0.01, "scan", "no notification came",
+		},
 		"scheduled": {published("due", "1 hour", "1 ms", "0", "due_at", "timestamptz '2026-01-02 12:00+00' - interval '2 ms'"), 0.001, 0.001, "due", ""},
 	} {
 		d, err := b.Show(t.Context(), b.event("PUBLISHED", test.event...), MaxServedPayload)

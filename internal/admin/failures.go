@@ -46,7 +46,8 @@ const (
 // Failures returns up to limit groups of failed events, the largest first. The Filter of a group selects exactly its events, unless
 // Truncated is true or events have changed since.
 func (o *Outbox) Failures(ctx context.Context, limit int) ([]FailureGroup, error) {
-	groups, err := query(ctx, o, o.sql.CountFailures, []any{maxFailures, maxErrors}, scanFailures)
+	args := pgx.StrictNamedArgs{"max_events": maxFailures, "max_searched": maxCountedEvents, "max_groups": maxErrors}
+	groups, err := query(ctx, o, o.sql.CountFailures, args, scanFailures)
 	if err != nil {
 		return nil, fmt.Errorf("reading failed events: %w", o.explain(err))
 	}
@@ -71,8 +72,15 @@ type mergeableGroup struct {
 
 // scanFailures reads a row of sql/statement/count_failures.sql. All events of the row have the same error.
 func scanFailures(row pgx.CollectableRow) (*mergeableGroup, error) {
-	g := &mergeableGroup{}
-	err := row.Scan(append([]any{&g.Events, &g.Truncated, &g.OldestCreatedAt, &g.NewestCreatedAt}, g.Example.scanTargets()...)...)
+	r, err := pgx.RowToStructByName[struct {
+		Event
+		Events         int
+		Truncated      bool
+		Oldest, Newest time.Time
+	}](row)
+	g := &mergeableGroup{FailureGroup: FailureGroup{
+		Events: r.Events, Truncated: r.Truncated, OldestCreatedAt: r.Oldest, NewestCreatedAt: r.Newest, Example: r.Event,
+	}}
 	g.Status, g.Outcome = g.Example.Status, noOutcome
 	if g.Example.Outcome != nil {
 		g.Outcome = *g.Example.Outcome

@@ -66,7 +66,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 	b.failure("DISCARDED", "discarded", placed)
 	b.failure("PUBLISHED", "returned", placed)
 	b.event("PENDING")
-	b.event("PENDING", "available_at", "'infinity'", "ordering_key", "'k'")
+	b.held("k")
 
 	groups := b.failures()
 	var got []string
@@ -155,9 +155,9 @@ func TestFailuresThatOverlap(t *testing.T) {
 func TestFailuresReadsALimitedNumberOfEvents(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	insert := func(status, availableAt string) {
-		b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, available_at, last_error)
-			select 'a', '1', 't', '{}', $1, $2::text::timestamptz, 'frequent' from generate_series(1, $3)`, status, availableAt, maxFailures+10)
+	insert := func(status, waitsFor string) {
+		b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, last_error)
+			select 'a', '1', 't', '{}', $1, $2, 'frequent' from generate_series(1, $3)`, status, waitsFor, maxFailures+10)
 	}
 	check := func(want string) {
 		t.Helper()
@@ -174,10 +174,10 @@ func TestFailuresReadsALimitedNumberOfEvents(t *testing.T) {
 		}
 	}
 	b.failure("DEAD", "returned", "old")
-	insert("FAILED", time.Now().Add(time.Hour).Format(time.RFC3339))
+	insert("FAILED", "time")
 	check("FAILED frequent 10000 true\nDEAD old 1 false\n")
 	b.exec("truncate events")
-	insert("DEAD", "infinity")
+	insert("DEAD", "operator")
 	b.failure("DEAD", "returned", "new")
 	check("DEAD frequent 9999 true\nDEAD new 1 true\n")
 }

@@ -2,10 +2,13 @@ package admin
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -24,36 +27,36 @@ type Filter struct {
 	createdBefore time.Time // excludes events that were inserted after the user made the selection; zero means no limit
 }
 
-// args returns the fields as arguments for SQL statements, in the order of the parameters in sql/fragment/filter.sql. If a field is not
-// set, its argument is nil.
-func (f *Filter) args() *[9]any {
-	var args [9]any
-	if len(f.Statuses) > 0 {
-		statuses := make([]string, len(f.Statuses))
-		for i, s := range f.Statuses {
-			statuses[i] = string(s)
-		}
-		args[0] = &statuses
+// addArgs adds the parameters of sql/fragment/filter.sql to args, and returns args. Fields that are not set become NULL.
+func (f *Filter) addArgs(args pgx.StrictNamedArgs) pgx.StrictNamedArgs {
+	until := f.Until
+	if !f.createdBefore.IsZero() && (until.IsZero() || f.createdBefore.Before(until)) {
+		until = f.createdBefore
 	}
-	for i, text := range []string{f.EventType, f.AggregateType, f.AggregateID, f.OrderingKey, f.Outcome, f.Error} {
-		if text != "" {
-			args[i+1] = text
-		}
-	}
-	if !f.Since.IsZero() {
-		args[7] = f.Since
-	}
-	if !f.Until.IsZero() {
-		args[8] = f.Until
-	}
-	if !f.createdBefore.IsZero() && (f.Until.IsZero() || f.createdBefore.Before(f.Until)) {
-		args[8] = f.createdBefore
-	}
-	return &args
+	maps.Copy(args, pgx.StrictNamedArgs{
+		"statuses":       f.statusTexts(),
+		"event_type":     nullIfEmpty(f.EventType),
+		"aggregate_type": nullIfEmpty(f.AggregateType),
+		"aggregate_id":   nullIfEmpty(f.AggregateID),
+		"ordering_key":   nullIfEmpty(f.OrderingKey),
+		"outcome":        nullIfEmpty(f.Outcome),
+		"error":          nullIfEmpty(f.Error),
+		"since":          pgtype.Timestamptz{Time: f.Since, Valid: !f.Since.IsZero()},
+		"until":          pgtype.Timestamptz{Time: until, Valid: !until.IsZero()},
+	})
+	return args
 }
 
-// unpublishedOnly reports whether the filter excludes PUBLISHED events. Then the statements can use the small indexes events_fresh and
-// events_due, which contain only events that are not PUBLISHED.
+// statusTexts returns f.Statuses as strings. If there are none, it returns nil, which becomes NULL.
+func (f *Filter) statusTexts() (texts []string) {
+	for _, s := range f.Statuses {
+		texts = append(texts, string(s))
+	}
+	return texts
+}
+
+// unpublishedOnly reports whether the filter excludes PUBLISHED events. Then the statements can use the small indexes events_new, events_due
+// and events_parked.
 func (f *Filter) unpublishedOnly() bool {
 	return len(f.Statuses) > 0 && !slices.Contains(f.Statuses, event.Published)
 }
@@ -76,9 +79,8 @@ func (f *Filter) idRange(hasNonV7IDs bool) (lowest, highest uuid.UUID) {
 }
 
 // hasNonV7IDs reports whether some events have ids that are not UUIDs of version 7, and therefore do not contain the time.
-func (o *Outbox) hasNonV7IDs(ctx context.Context) (found bool, err error) {
-	err = o.queryRow(ctx, o.sql.HasNonV7Ids, nil, &found)
-	return found, err
+func (o *Outbox) hasNonV7IDs(ctx context.Context) (bool, error) {
+	return queryRow(ctx, o, o.sql.HasNonV7Ids, nil, pgx.RowTo[bool])
 }
 
 // idAt returns the lowest id for the millisecond of t if filler is 0, or the highest if filler is 0xff. An id of version 7 (RFC 9562)

@@ -35,10 +35,8 @@ const MaxCountedWaiting = 1000
 
 // ListHeld returns up to limit ordering keys whose events wait for a FAILED or a DEAD event, sorted by the key.
 func (o *Outbox) ListHeld(ctx context.Context, limit int) (*HeldKeys, error) {
-	args := []any{math.MaxInt32, MaxCountedWaiting, limit + 1}
-	keys, err := query(ctx, o, o.sql.ListHeld, args, func(row pgx.CollectableRow) (k HeldKey, err error) {
-		return k, row.Scan(&k.OrderingKey, (*[16]byte)(&k.EventID), &k.Status, &k.Since, &k.Age, &k.LastError, &k.WaitingEvents)
-	})
+	args := pgx.StrictNamedArgs{"max_keys": math.MaxInt32, "max_counted": MaxCountedWaiting, "max_listed": limit + 1}
+	keys, err := query(ctx, o, o.sql.ListHeld, args, pgx.RowToStructByName[HeldKey])
 	if err != nil {
 		return nil, fmt.Errorf("listing ordering keys whose events wait: %w", o.explain(err))
 	}

@@ -26,7 +26,7 @@ func (b *bench) ordered(key, status string, columnsAndValues ...string) uuid.UUI
 // held inserts an event that a relay has held because of its ordering key.
 func (b *bench) held(key string) uuid.UUID {
 	b.tb.Helper()
-	return b.ordered(key, "PENDING", "available_at", "'infinity'", "held_at", "now()")
+	return b.ordered(key, "PENDING", "waits_for", "'key'", "waits_on", "'"+key+"'", "held_at", "now()")
 }
 
 func (b *bench) listHeld(limit int) *HeldKeys {
@@ -53,6 +53,7 @@ func TestListHeld(t *testing.T) {
 	dead := b.ordered("e: dead", "DEAD", "created_at", "now() - interval '1 hour'")
 	b.ordered("e: dead", "DISCARDED")
 	b.held("e: dead")
+	b.held("e: dead")
 	b.ordered("e: dead", "PENDING") // no relay has met this one yet
 	b.ordered("e: dead", "PENDING", "available_at", "now() + interval '1 hour'")
 	retried := b.ordered("f: failed", "FAILED")
@@ -71,8 +72,8 @@ func TestListHeld(t *testing.T) {
 	if list := b.listHeld(1); len(list.Keys) != 1 || !list.More {
 		t.Errorf("limited: %+v", list)
 	}
-	// With --after-dead=continue no event waits for a DEAD one. The relays say so in their reports.
-	b.exec(`insert into relays (instance, report) values ('host/1', '{"after_dead": "continue"}')`)
+	// With --after-dead=continue no event waits for a DEAD one. Relays mark it as skipped.
+	b.exec("update events set skipped = true where id = $1", dead)
 	if list := b.listHeld(2); len(list.Keys) != 1 || list.Keys[0].EventID != retried {
 		t.Errorf("DEAD events are finished: %+v", list)
 	}
@@ -83,8 +84,8 @@ func TestManyEventsWaitForOneKey(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.ordered("a", "DEAD")
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, available_at, held_at)
-		select 'a', '1', 't', '{}', 'a', 'infinity', now() from generate_series(1, 30000)`)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, held_at)
+		select 'a', '1', 't', '{}', 'a', 'key', 'a', now() from generate_series(1, 30000)`)
 	b.ordered("b", "DEAD")
 	b.held("b")
 	reads := func() int {
@@ -115,12 +116,12 @@ func TestShowSaysForWhichEventAnotherWaits(t *testing.T) {
 	}
 	first := b.ordered("k", "DEAD")
 	second, third := b.held("k"), b.held("k")
-	if d := show(first); d.WaitingEvents != 2 || d.WaitsFor != nil || !strings.HasPrefix(d.WhatNext, "DEAD: will not be tried again") {
+	if d := show(first); d.WaitingEvents != 2 || d.Earlier != nil || d.WaitsFor != "operator" || !strings.HasPrefix(d.WhatNext, "DEAD: will not be tried again") {
 		t.Errorf("the first: %+v", d)
 	}
 	check := func(id uuid.UUID, want string) {
 		t.Helper()
-		if d := show(id); !strings.Contains(d.WhatNext, want) || d.HeldAt == nil || *d.OrderingKey != "k" {
+		if d := show(id); !strings.Contains(d.WhatNext, want) || d.HeldAt == nil || !d.IsHeld() || *d.WaitsOn != "k" {
 			t.Errorf("%s, held %v; want %s", d.WhatNext, d.HeldAt, want)
 		}
 	}
@@ -141,7 +142,7 @@ func TestShowSaysForWhichEventAnotherWaits(t *testing.T) {
 func TestHeldEventsAreNotRedelivered(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	ids := []uuid.UUID{b.ordered("k", "DEAD"), b.held("k"), b.ordered("k", "FAILED", "available_at", "'infinity'", "held_at", "now()")}
+	ids := []uuid.UUID{b.ordered("k", "DEAD"), b.held("k"), b.ordered("k", "FAILED", "waits_for", "'key'", "waits_on", "'k'", "held_at", "now()")}
 	const refused = "it waits for an earlier event with the same ordering key, and will be sent after that one"
 	got := errorTexts(b.redeliver(Selection{IDs: ids}, ChangeOptions{Reason: "why"}))
 	if got[0] != "done" || got[1] != refused || got[2] != refused {
@@ -178,5 +179,29 @@ func TestPreviewCountsWhatFollows(t *testing.T) {
 	s := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}, OrderingKey: "k"}}
 	if p, err := b.Preview(t.Context(), s, false, ""); err != nil || p.Count != 2 || p.Following != 3 {
 		t.Errorf("by ordering key: %+v, %v", p, err)
+	}
+}
+
+// If a discard of many events released one of them, a relay could send it before the next transaction.
+func TestDiscardReleasesNoSelectedEvent(t *testing.T) {
+	t.Parallel()
+	for _, held := range []int{batchSize + 10, maxPinnedEvents + 10} { // selected by their ids, and by the filter
+		b := newBench(t)
+		b.ordered("k", "DEAD")
+		b.exec(`insert into events (id, aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on)
+			select gen_random_uuid(), 'a', '1', 't', '{}', 'k', 'key', 'k' from generate_series(1, $1)`, held)
+		s, err := b.Select(t.Context(), FilterParams{Status: []string{"PENDING", "DEAD", "PUBLISHED"}}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		later := b.held("k")
+		err = b.Discard(t.Context(), s, ChangeOptions{Reason: "why"}, func([]ChangeResult) {
+			if n := one[int](b, "select count(*) from events where waits_for = 'time' and id <> $1", later); n > 0 {
+				t.Fatalf("%d of %d selected events were released", n, held)
+			}
+		})
+		if got := one[string](b, "select waits_for from events where id = $1", later); err != nil || got != "time" {
+			t.Errorf("the next event waits for: %s, %v", got, err)
+		}
 	}
 }

@@ -18,6 +18,8 @@ type Event struct {
 	ID            uuid.UUID    `json:"id"`
 	Sequence      int64        `json:"sequence"`
 	Status        event.Status `json:"status"`
+	WaitsFor      string       `json:"waits_for"` // relay, time, destination, key, operator or nothing; if PUBLISHING, the value before the claim
+	WaitsOn       *string      `json:"waits_on"`  // the destination or the ordering key that the event waits for; otherwise null
 	Type          string       `json:"event_type"`
 	AggregateType string       `json:"aggregate_type"`
 	AggregateID   string       `json:"aggregate_id"`
@@ -67,18 +69,18 @@ func (o *Outbox) List(ctx context.Context, f Filter, p PageRequest) (*EventPage,
 	if err != nil {
 		return nil, err
 	}
-	args := append([]any{!p.OldestFirst, after, p.Limit + 1}, f.args()[:]...)
+	args := f.addArgs(pgx.StrictNamedArgs{"newest_first": !p.OldestFirst, "max_events": p.Limit + 1})
 	list := &EventPage{}
-	if !f.unpublishedOnly() {
+	if f.unpublishedOnly() {
+		args["after_sequence"] = after
+	} else {
 		if list.Unordered, err = o.hasNonV7IDs(ctx); err != nil {
 			return nil, fmt.Errorf("listing events: %w", o.explain(err))
 		}
 		lowest, highest := f.idRange(list.Unordered)
-		args = append(args, lowest.String(), highest.String())
+		args["after_id"], args["lowest_id"], args["highest_id"] = after, lowest.String(), highest.String()
 	}
-	list.Events, err = query(ctx, o, statement, args, func(row pgx.CollectableRow) (e Event, err error) {
-		return e, row.Scan(e.scanTargets()...)
-	})
+	list.Events, err = query(ctx, o, statement, args, pgx.RowToStructByName[Event])
 	if err != nil {
 		return nil, fmt.Errorf("listing events: %w", o.explain(err))
 	}
@@ -114,19 +116,38 @@ func parseCursor(prefix, cursor string) (any, error) {
 	return id.String(), nil
 }
 
-// scanTargets returns the targets for scanning the columns of sql/fragment/summary_columns.sql.
-func (e *Event) scanTargets() []any {
-	return []any{
-		(*[16]byte)(&e.ID), &e.Sequence, &e.Status, &e.Type, &e.AggregateType, &e.AggregateID, &e.OrderingKey, &e.Attempts,
-		&e.Redeliveries, &e.Queue, &e.CreatedAt, &e.Age, &e.AvailableAt, &e.PublishedAt, &e.Outcome, &e.LastError,
+// IsHeld reports whether the event waits for an earlier one with the same ordering key.
+func (e *Event) IsHeld() bool { return e.WaitsFor == "key" }
+
+// DescribeWaitsFor returns what the event waits for, such as "an operator".
+func (e *Event) DescribeWaitsFor() string {
+	switch {
+	case e.Status == event.Publishing:
+		return "the outcome of its attempt"
+	case e.WaitsFor == "relay":
+		return "a relay"
+	case e.WaitsFor == "time":
+		return "its time (available_at)"
+	case e.WaitsFor == "destination" && e.WaitsOn != nil:
+		return "its destination to accept messages: " + *e.WaitsOn
+	case e.IsHeld():
+		return "earlier events with its ordering key"
+	case e.WaitsFor == "operator":
+		return "an operator"
 	}
+	return e.WaitsFor
 }
 
 // CountPrunable returns the number of events that were published or discarded longer ago than retention, so that pruning would delete them.
 // It also returns when the oldest of them was published or discarded, or nil if there is none.
 func (o *Outbox) CountPrunable(ctx context.Context, retention time.Duration) (count int64, oldest *time.Time, err error) {
-	if err := o.queryRow(ctx, o.sql.CountPrunable, []any{retention.Seconds()}, &count, &oldest); err != nil {
+	type prunable struct {
+		Count  int64
+		Oldest *time.Time
+	}
+	row, err := queryRow(ctx, o, o.sql.CountPrunable, pgx.StrictNamedArgs{"retention": retention.Seconds()}, pgx.RowToStructByName[prunable])
+	if err != nil {
 		return 0, nil, fmt.Errorf("counting what could be pruned: %w", o.explain(err))
 	}
-	return count, oldest, nil
+	return row.Count, row.Oldest, nil
 }

@@ -43,7 +43,7 @@ func TestFilters(t *testing.T) {
 		b.event("DEAD", "last_error", "'too large'", "timeline", `'[{"n": 1, "outcome": "impossible"}]'`),
 		b.event("DISCARDED"),
 		b.event("PUBLISHED"),
-		b.event("PENDING", "available_at", "'infinity'", "ordering_key", "'k'"),
+		b.held("k"),
 	}
 	statuses := func(s ...event.Status) Filter { return Filter{Statuses: s} }
 	for name, test := range map[string]struct {
@@ -158,6 +158,26 @@ func TestParseTime(t *testing.T) {
 		got, err := parseTime(text, now)
 		if want == "" && err == nil || want != "" && got.UTC().Format(time.RFC3339) != want {
 			t.Errorf("%q: %s, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestListReadsOnlyOnePage(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
+		select 'a', '1', 't', '{}', s.* from generate_series(1, 3000),
+			(values ('PENDING', 'relay'), ('DEAD', 'operator'), ('DISCARDED', 'nothing')) s`)
+	b.exec("analyze events")
+	const reads = "select seq_tup_read + idx_tup_fetch from pg_stat_xact_user_tables where relname = 'events'"
+	b.exec("begin") // the statistics are those of the transaction
+	for _, status := range []event.Status{event.Pending, event.Dead, event.Discarded} {
+		for _, page := range []PageRequest{{Limit: 10}, {Limit: 10, OldestFirst: true}, {Limit: 10, After: "s4500"}} {
+			before := one[int](b, reads)
+			_, err := b.List(t.Context(), Filter{Statuses: []event.Status{status}}, page)
+			if n := one[int](b, reads) - before; err != nil || n > 20 {
+				t.Errorf("%s, %+v: read %d rows, %v", status, page, n, err)
+			}
 		}
 	}
 }

@@ -75,11 +75,13 @@ func (b *bench) event(status string, columnsAndValues ...string) uuid.UUID {
 	}
 	switch status {
 	case "PUBLISHED":
-		has["published_at"] = "now()"
+		has["waits_for"], has["published_at"], has["finished_at"] = "'nothing'", "now()", "now()"
 	case "FAILED":
-		has["available_at"] = "now() + interval '1 hour'"
-	case "DEAD", "DISCARDED":
-		has["available_at"] = "'infinity'"
+		has["waits_for"], has["available_at"] = "'time'", "now() + interval '1 hour'"
+	case "DEAD":
+		has["waits_for"] = "'operator'"
+	case "DISCARDED":
+		has["waits_for"], has["finished_at"] = "'nothing'", "now()"
 	}
 	for i := 0; i < len(columnsAndValues); i += 2 {
 		has[columnsAndValues[i]] = columnsAndValues[i+1]

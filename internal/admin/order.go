@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -15,32 +16,32 @@ type EarlierEvent struct {
 	Status event.Status `json:"status"`
 }
 
-// readWaits sets d.WaitsFor and d.WaitingEvents, if the event has an ordering key.
+// readWaits sets d.Earlier and d.WaitingEvents, if the event has an ordering key.
 func (d *Detail) readWaits(ctx context.Context, o *Outbox) error {
 	if d.OrderingKey == nil || *d.OrderingKey == "" {
 		return nil
 	}
-	var earlierID *[16]byte
-	var earlierStatus *event.Status
-	err := o.queryRow(ctx, o.sql.ShowWaiting, []any{d.ID.String(), MaxCountedWaiting}, &earlierID, &earlierStatus, &d.WaitingEvents)
+	type waits struct {
+		EarlierID     *uuid.UUID
+		EarlierStatus *event.Status
+		WaitingEvents int
+	}
+	args := pgx.StrictNamedArgs{"event_id": d.ID.String(), "max_counted": MaxCountedWaiting}
+	row, err := queryRow(ctx, o, o.sql.ShowWaiting, args, pgx.RowToStructByName[waits])
 	if err != nil {
 		return fmt.Errorf("looking for events with the same ordering key as event %s: %w", d.ID, o.explain(err))
 	}
-	if isDue := d.DueIn == nil || *d.DueIn <= 0; earlierID != nil && isDue && (d.Status == event.Pending || d.Status == event.Failed) {
-		d.WaitsFor = &EarlierEvent{*earlierID, *earlierStatus}
+	d.WaitingEvents = row.WaitingEvents
+	if row.EarlierID != nil {
+		d.Earlier = &EarlierEvent{*row.EarlierID, *row.EarlierStatus}
 	}
 	return nil
 }
 
-// describeWait returns a sentence that says for which earlier event this one waits, and what an operator can do. It returns an empty string
-// if the ordering key does not hold the event back.
+// describeWait returns a sentence that says for which earlier event this held event waits, and what an operator can do.
 func (d *Detail) describeWait() string {
-	earlier := d.WaitsFor
+	earlier := d.Earlier
 	if earlier == nil {
-		isHeld := d.AvailableAt == nil && d.OrderingKey != nil && *d.OrderingKey != "" && (d.Status == event.Pending || d.Status == event.Failed)
-		if !isHeld {
-			return ""
-		}
 		return fmt.Sprintf("%s: all earlier events with the same ordering key are finished, so a relay will send it within 5 s",
 			d.Status)
 	}

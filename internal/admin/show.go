@@ -31,7 +31,7 @@ type Detail struct {
 	Wake           *string         `json:"wake"`                  // how a relay found the event, such as "notify"
 	Delay          *Delay          `json:"delay"`                 // how long it took to publish the event; null if unknown or not PUBLISHED
 	HeldAt         *time.Time      `json:"held_at"`               // when a relay first found that the event waits for an earlier one
-	WaitsFor       *EarlierEvent   `json:"waits_for"`             // earlier event with the same ordering key; null if this one does not wait
+	Earlier        *EarlierEvent   `json:"earlier_event"`         // the event that this one waits for, if it is held; otherwise null
 	WaitingEvents  int             `json:"waiting_events"`        // number of events that wait for this one, at most MaxCountedWaiting
 	RelayNotified  bool            `json:"rang"`                  // whether the insert notified a relay; it does so only if a relay is idle
 	Timeline       []TimelineEntry `json:"timeline"`              // failed attempts, redeliveries and the discard, the oldest first
@@ -115,38 +115,34 @@ const MaxServedPayload = 4 << 20
 // Show returns one event. If the text of its payload has more than maxPayloadSize bytes, only the payload's type and size are returned. Show
 // returns a *NotFoundError if the event does not exist.
 func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (*Detail, error) {
-	var d Detail
-	var headers *string
-	var timeline string
-	var payload []byte
-	err := o.queryRow(ctx, o.sql.ShowEvent, []any{id.String(), maxPayloadSize}, append(d.scanTargets(),
-		&d.Exchange, &d.RoutingKey, &d.ContentType, &headers, &d.ClaimID, &d.ClaimExpiresAt, &d.LeaseExpiries,
-		&d.DueIn, &d.LeaseEndsIn, &timeline, &d.Now, &d.Payload.Type, &d.Payload.Size, &payload, &d.RelayNotified,
-		&d.DueAt, &d.ClaimedAt, &d.FirstPublished, &d.Wake, &d.HeldAt)...)
+	type eventRow struct {
+		Detail
+		PayloadType  string
+		PayloadSize  int
+		PayloadBytes []byte
+	}
+	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize}
+	row, err := queryRow(ctx, o, o.sql.ShowEvent, args, pgx.RowToStructByNameLax[eventRow])
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, &NotFoundError{id}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading event %s: %w", id, o.explain(err))
 	}
-	if headers != nil {
-		d.Headers = json.RawMessage(*headers)
-	}
-	if err := json.Unmarshal([]byte(timeline), &d.Timeline); err != nil {
-		return nil, fmt.Errorf("event %s has an invalid timeline: %w", id, err)
-	}
+	d := row.Detail
+	d.Payload = Payload{Type: row.PayloadType, Size: row.PayloadSize}
 	if len(d.Timeline) > 0 {
 		d.DroppedEntries = d.Timeline[0].Number - 1
 	}
-	if payload != nil {
-		d.Payload.set(payload)
+	if row.PayloadBytes != nil {
+		d.Payload.set(row.PayloadBytes)
 	} else if d.Payload.Type == "bytea" {
 		d.Payload.Size = d.Payload.Size/2 - 1 // the text is \x and two digits for each byte
 	}
 	if err := d.readWaits(ctx, o); err != nil {
 		return nil, err
 	}
-	refusals, err := query(ctx, o, o.sql.FindRefusal, []any{id.String()}, pgx.RowToAddrOfStructByPos[Refusal])
+	refusals, err := query(ctx, o, o.sql.FindRefusal, pgx.StrictNamedArgs{"event_id": id.String()}, pgx.RowToAddrOfStructByName[Refusal])
 	if err != nil {
 		return nil, fmt.Errorf("looking for event %s in the reports of relays: %w", id, o.explain(err))
 	}
@@ -185,8 +181,8 @@ func (d *Detail) describeNextStep() string {
 		return fmt.Sprintf("%s: the database returned an error to relay %s while %s: %s. Fix the cause; the relay tries again by itself, at "+
 			"least once a minute", d.Status, r.Relay, r.While, r.Error)
 	}
-	if wait := d.describeWait(); wait != "" {
-		return wait
+	if d.IsHeld() {
+		return d.describeWait()
 	}
 	switch d.Status {
 	case event.Pending:
@@ -194,6 +190,9 @@ func (d *Detail) describeNextStep() string {
 			return fmt.Sprintf("PENDING, but its available_at is infinity, so it will not be sent by itself. To send it: %s %s --reason WHY", redeliver, d.ID)
 		}
 		if wait := toRoundedDuration(d.DueIn); wait > 0 {
+			if d.WaitsFor == "destination" {
+				return fmt.Sprintf("PENDING: will be sent when its destination accepts messages again, or tried again in %s", wait)
+			}
 			return fmt.Sprintf("PENDING: will be sent in %s", wait)
 		}
 		return "PENDING: will be sent as soon as a relay can"

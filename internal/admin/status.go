@@ -21,8 +21,8 @@ type Status struct {
 	// PublishedIsEstimated reports whether the number of PUBLISHED events is only PostgreSQL's estimate, because the table is too large to
 	// count them.
 	PublishedIsEstimated bool `json:"published_is_estimated"`
-	// OldestPendingAgeSeconds is the age of the oldest event that should already be PUBLISHED. It also considers events that wait for a retry
-	// because RabbitMQ did not accept them. It is null if there is no such event.
+	// OldestPendingAgeSeconds is the age of the oldest event that should already be PUBLISHED. It counts from when the event could first
+	// be sent, whatever it waits for; for a FAILED event, from when its retry was due. It is null if there is no such event.
 	OldestPendingAgeSeconds *float64 `json:"oldest_pending_age_seconds"`
 	// NextDueSeconds is the time until the next retry or scheduled event is due. It is negative if this event is late, and null if there is
 	// no such event.
@@ -45,7 +45,7 @@ type ConnectedRelay struct {
 	Report           *event.Report `json:"report"`
 }
 
-// maxCountedEvents is the maximum number of events that ReadStatus counts in each group of counts.sql. During a long outage there may be
+// maxCountedEvents is the maximum number of events that ReadStatus counts in each part of counts.sql. During a long outage there may be
 // millions, and then counting them all would take seconds.
 const maxCountedEvents = 500_000
 
@@ -73,60 +73,52 @@ func ReadStatus(ctx context.Context, db Querier, schema string) (*Status, error)
 	if _, err := sql.ReadVersion(ctx, db, schema); err != nil {
 		return nil, err
 	}
-	statements, err := sql.ForOperators(schema)
+	o, err := New(db, schema)
 	if err != nil {
 		return nil, err
 	}
-	var status Status
-	err = db.QueryRow(ctx, statements.Status, maxCheckedKeys, maxCountedEvents).Scan(&status.NextDueSeconds, &status.SchemaVersion,
-		&status.NeverDue, &status.KeysHeldByDead, &status.KeysHeldByFailed)
+	args := pgx.StrictNamedArgs{"max_keys": maxCheckedKeys, "max_counted": maxCountedEvents}
+	status, err := queryRow(ctx, o, o.sql.Status, args, pgx.RowToAddrOfStructByNameLax[Status])
 	if err != nil {
 		return nil, fmt.Errorf("reading the outbox's status: %w", err)
 	}
-	rows, err := db.Query(ctx, statements.Counts, maxCountedEvents)
-	if err == nil {
-		err = status.readCounts(rows)
-	}
-	if err != nil {
+	if err := status.readCounts(ctx, o, maxCountedEvents); err != nil {
 		return nil, fmt.Errorf("counting events: %w", err)
 	}
 	status.Relays, err = ConnectedRelays(ctx, db, schema)
-	return &status, err
+	return status, err
 }
 
 // readCounts sets Events, PublishedIsEstimated and OldestPendingAgeSeconds from the rows of counts.sql.
-func (s *Status) readCounts(rows pgx.Rows) error {
+func (s *Status) readCounts(ctx context.Context, o *Outbox, maxCounted int) error {
 	s.Events = map[event.Status]int64{}
 	for _, status := range event.Statuses {
 		s.Events[status] = 0
 	}
-	var status event.Status
-	var events int64
-	var age *float64
-	var estimated bool
-	_, err := pgx.ForEachRow(rows, []any{&status, &events, &age, &estimated}, func() error {
-		s.Events[status] = events
-		s.PublishedIsEstimated = s.PublishedIsEstimated || estimated
-		if age != nil && (s.OldestPendingAgeSeconds == nil || *age > *s.OldestPendingAgeSeconds) {
-			oldest := *age
-			s.OldestPendingAgeSeconds = &oldest
+	type count struct {
+		Status      event.Status
+		Events      int64
+		OldestAge   *float64
+		IsEstimated bool
+	}
+	counts, err := query(ctx, o, o.sql.Counts, pgx.StrictNamedArgs{"max_counted": maxCounted}, pgx.RowToStructByName[count])
+	for _, c := range counts {
+		s.Events[c.Status] = c.Events
+		s.PublishedIsEstimated = s.PublishedIsEstimated || c.IsEstimated
+		if c.OldestAge != nil && (s.OldestPendingAgeSeconds == nil || *c.OldestAge > *s.OldestPendingAgeSeconds) {
+			s.OldestPendingAgeSeconds = c.OldestAge
 		}
-		return nil
-	})
+	}
 	return err
 }
 
 // ConnectedRelays returns the relays that are connected to the database. It finds them by the application_name of their sessions.
 func ConnectedRelays(ctx context.Context, db Querier, schema string) ([]ConnectedRelay, error) {
-	statements, err := sql.ForOperators(schema)
+	o, err := New(db, schema)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := db.Query(ctx, statements.Relays)
-	if err != nil {
-		return nil, fmt.Errorf("looking for connected relays: %w", err)
-	}
-	relays, err := pgx.CollectRows(rows, pgx.RowToStructByPos[ConnectedRelay])
+	relays, err := query(ctx, o, o.sql.Relays, nil, pgx.RowToStructByName[ConnectedRelay])
 	if err != nil {
 		return nil, fmt.Errorf("looking for connected relays: %w", err)
 	}

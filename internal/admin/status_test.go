@@ -52,9 +52,17 @@ func TestCountsAreExactInASmallTable(t *testing.T) {
 	if c.OldestPendingAgeSeconds == nil || *c.OldestPendingAgeSeconds < 3600 || *c.OldestPendingAgeSeconds > 5400 {
 		t.Errorf("the oldest is of an hour ago: %+v", c)
 	}
-	insert(1, "PENDING", "created_at", "now() - interval '3 hours'", "available_at", "now() + interval '1 minute'", "last_error", "'full'")
+	insert(1, "PENDING", "created_at", "now() - interval '3 hours'", "available_at", "now() + interval '1 minute'",
+		"waits_for", "'destination'", "waits_on", "'x'")
 	if c := b.status(); c.OldestPendingAgeSeconds == nil || *c.OldestPendingAgeSeconds < 3*3600 {
 		t.Errorf("RabbitMQ has not taken one for three hours: %+v", c)
+	}
+	b.exec("update events set created_at = now() - interval '5 hours' where id = $1", b.held("k"))
+	for _, state := range []string{"held", "released"} {
+		if c := b.status(); *c.OldestPendingAgeSeconds < 5*3600 || *c.OldestPendingAgeSeconds > 6*3600 {
+			t.Errorf("one of five hours ago is %s, but the age is %f s", state, *c.OldestPendingAgeSeconds)
+		}
+		b.exec("select release('{k}', false)")
 	}
 }
 
@@ -69,12 +77,8 @@ func TestManyWaitingEventsAreEstimated(t *testing.T) {
 	}
 	b.event("DEAD")
 	b.exec("vacuum analyze events")
-	rows, err := b.conn.Query(t.Context(), b.sql.Counts, maxCounted)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var s Status
-	if err := s.readCounts(rows); err != nil {
+	if err := s.readCounts(t.Context(), b.Outbox, maxCounted); err != nil {
 		t.Fatal(err)
 	}
 	if n := s.Events[event.Pending]; n < 2*many*9/10 || n > 2*many*11/10 || s.Events[event.Dead] != 1 {
@@ -87,8 +91,8 @@ func TestPublishedAreEstimatedInALargeTable(t *testing.T) {
 	b := newBench(t)
 	const many = 40_000
 	b.exec("begin")
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, published_at)
-		select 'test', '1', 'test.event', to_json(repeat('x', 1000)), 'PUBLISHED', now() from generate_series(1, $1)`, many)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, published_at, finished_at)
+		select 'test', '1', 'test.event', to_json(repeat('x', 1000)), 'PUBLISHED', 'nothing', now(), now() from generate_series(1, $1)`, many)
 	b.exec("analyze events") // in the same transaction, because the statistics may otherwise count the events twice
 	b.exec("commit")
 	for range 7 {
@@ -101,14 +105,14 @@ func TestPublishedAreEstimatedInALargeTable(t *testing.T) {
 	})
 }
 
-// relay returns a Scanner whose relay has the setting --after-dead=continue or wait.
-func (b *bench) relay(continueAfterDead bool) *scanner.Scanner {
+// relay returns a Scanner for the outbox.
+func (b *bench) relay() *scanner.Scanner {
 	b.tb.Helper()
 	pool, err := pgxpool.ParseConfig(b.url)
 	if err != nil {
 		b.tb.Fatal(err)
 	}
-	relay, err := scanner.New(b.tb.Context(), pool, scanner.Options{Schema: b.schema, Retention: time.Hour, ContinueAfterDead: continueAfterDead})
+	relay, err := scanner.New(b.tb.Context(), pool, scanner.Options{Schema: b.schema, Retention: time.Hour})
 	if err != nil {
 		b.tb.Fatal(err)
 	}
@@ -127,19 +131,16 @@ func TestOrderingKeysThatWait(t *testing.T) {
 				g.KeysHeldByDead, err, dead, failed, gauge)
 		}
 	}
-	waits, continues := b.relay(false), b.relay(true)
+	relay := b.relay()
 	for _, key := range []string{"1", "2", "3"} {
 		b.ordered(key, "DEAD")
 	}
 	b.ordered("4", "FAILED")
-	check(waits, 0, 0, 0) // nothing follows them
+	check(relay, 0, 0, 0) // nothing follows them
 	for _, key := range []string{"1", "2", "4", "5"} {
 		b.held(key)
 	}
-	check(waits, 2, 1, 2)
-	check(continues, 2, 1, 0)
-	if err := continues.SaveReport(t.Context(), event.Report{AfterDead: "continue"}); err != nil {
-		t.Fatal(err)
-	}
-	check(continues, 0, 1, 0)
+	check(relay, 2, 1, 2)
+	b.exec("select release('{1,2,4}', skip_dead => true)") // as a relay with --after-dead=continue does
+	check(relay, 0, 1, 0)
 }

@@ -62,8 +62,8 @@ func newTestAPI(t *testing.T, change func(*api.Options)) *testAPI {
 // insertDead inserts n DEAD events, and returns their ids.
 func (s *testAPI) insertDead(n int) (ids []string) {
 	s.t.Helper()
-	rows, err := s.db.Query(s.t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, available_at, last_error)
-		select 'order', n::text, 'order.placed', '{"total": 99}', 'DEAD', 'infinity', 'no queue' from generate_series(1, $1) n
+	rows, err := s.db.Query(s.t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, last_error)
+		select 'order', n::text, 'order.placed', '{"total": 99}', 'DEAD', 'operator', null, 'no queue' from generate_series(1, $1) n
 		returning id::text`, n)
 	if err == nil {
 		ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
@@ -149,9 +149,9 @@ func TestRead(t *testing.T) {
 		t.Errorf("after %q: %v", next, last)
 	}
 
-	if _, err := s.db.Exec(t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, available_at, timeline, ordering_key)
-		values ('order', '9', 'order.placed', '{}', 'DEAD', 'infinity', '[{"n": 1, "outcome": "returned"}]', 'order-9'),
-			('order', '9', 'order.paid', '{}', 'PENDING', 'infinity', null, 'order-9')`); err != nil {
+	if _, err := s.db.Exec(t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, timeline, ordering_key)
+		values ('order', '9', 'order.placed', '{}', 'DEAD', 'operator', null, '[{"n": 1, "outcome": "returned"}]', 'order-9'),
+			('order', '9', 'order.paid', '{}', 'PENDING', 'key', 'order-9', null, 'order-9')`); err != nil {
 		t.Fatal(err)
 	}
 	s.want(200, "GET", "/api/held?limit=1", "", `"ordering_key":"order-9"`)

@@ -67,6 +67,7 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	}
 	printLine("event", d.ID.String())
 	printLine("status", d.WhatNext)
+	printLine("waits for", replaceControls(d.DescribeWaitsFor()))
 	printLine("type", replaceControls(d.Type))
 	printLine("aggregate", replaceControls(d.AggregateType+"/"+d.AggregateID))
 	printLine("sequence", fmt.Sprint(d.Sequence))

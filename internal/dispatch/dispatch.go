@@ -93,7 +93,7 @@ func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
 	began := time.Now()
 	fullScan := d.schedule.fullScanDue(began)
-	claim, state, err := d.claimNew(drainCtx, wake, fullScan, limit)
+	claim, state, err := d.claimNew(drainCtx, fullScan, limit)
 	if fullScan {
 		d.schedule.recordFullScan(began, time.Since(began))
 	}

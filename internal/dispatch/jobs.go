@@ -13,7 +13,7 @@ import (
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
 		periodic.Every(r.renewInterval(), r.expireLeases),
-		periodic.Every(min(r.renewInterval(), maxReleaseInterval), r.findReleasable),
+		{Delay: r.sweepInterval(), Run: r.sweep},
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
 		r.pruneJob(),

@@ -14,8 +14,10 @@ import (
 type HeldEvents interface {
 	// Release makes events with these ordering keys due if the earlier events are finished now. It returns their number.
 	Release(ctx context.Context, orderingKeys []string) (released int, err error)
-	// FindReleasable returns the ordering keys of events that still wait although the earlier events are finished.
-	FindReleasable(ctx context.Context) (orderingKeys []string, err error)
+	// MoveBookmarks keeps the searches of Release and of claims short for busy keys.
+	MoveBookmarks(ctx context.Context) error
+	// Sweep checks the next few keys that have held events, and releases those that nobody has released. more is false after the last key.
+	Sweep(ctx context.Context) (released int, more bool, err error)
 }
 
 // eventRun is a part of a claim that is published as a batch of its own. It contains either events with the same ordering key, which have
@@ -125,18 +127,31 @@ func (f *finishedKeys) take() []string {
 	return keys
 }
 
-// maxReleaseInterval is the maximum time between two searches for events that still wait although all earlier ones are finished. So events
-// may wait for this long after an operator has discarded the one before them.
-const maxReleaseInterval = 5 * time.Second
+// After each step of the sweep the relay pauses for sweepPauseFactor times as long as the step took, but at most for maxSweepPause.
+const (
+	sweepPauseFactor = 100
+	maxSweepPause    = 15 * time.Second
+)
 
-// findReleasable searches for events that still wait, because an operator has discarded the event before them, or because the relay that
-// finished it has died. It passes their keys to releaseHeld.
-func (r *Relay) findReleasable(ctx context.Context) {
-	keys, err := r.table.Held.FindReleasable(ctx)
+// sweepInterval returns the time between two passes of the sweep.
+func (r *Relay) sweepInterval() time.Duration { return min(r.renewInterval(), 5*time.Second) }
+
+// sweep runs one step of the search for held events that nobody has released, and returns the time until the next step.
+func (r *Relay) sweep(ctx context.Context) time.Duration {
+	began := time.Now()
+	released, more, err := r.table.Held.Sweep(ctx)
+	if released > 0 {
+		r.requestPoll()
+	}
 	if err != nil {
 		r.opts.Logger.Debug("no search for events that wait for their ordering key", "error", err)
+		return r.sweepInterval()
 	}
-	r.finished.add(keys...)
+	pause := min(sweepPauseFactor*time.Since(began), maxSweepPause)
+	if more {
+		return pause
+	}
+	return max(pause, r.sweepInterval())
 }
 
 // releaseHeld makes events due as soon as the earlier events with the same ordering key are finished. It returns when ctx is done.
@@ -148,6 +163,9 @@ func (r *Relay) releaseHeld(ctx context.Context) {
 		case <-r.finished.added:
 			if r.releaseNext(ctx) > 0 {
 				r.requestPoll()
+			}
+			if err := r.table.Held.MoveBookmarks(ctx); err != nil {
+				r.opts.Logger.Debug("bookmarks of ordering keys not moved", "error", err)
 			}
 		}
 	}
@@ -161,8 +179,7 @@ func (r *Relay) releaseForOthers(ctx context.Context) {
 	}
 }
 
-// releaseNext makes the next events with the ordering keys in r.finished due, and returns their number. If that fails, findReleasable finds
-// them with its next search.
+// releaseNext makes the next events with the ordering keys in r.finished due, and returns their number. If that fails, sweep finds them.
 func (r *Relay) releaseNext(ctx context.Context) (released int) {
 	keys := r.finished.take()
 	if len(keys) == 0 {

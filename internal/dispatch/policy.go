@@ -48,6 +48,7 @@ func (p Policy) mark(claimID uuid.UUID, e *event.Event, o event.Outcome) event.M
 		s.Status = event.Published
 	case event.Unsent, event.Unknown, event.Nacked:
 		s.Status, s.IgnoreAttempt, s.Delay = event.Pending, true, min(o.RetryAfter, p.BackoffMax)
+		s.Destination = o.Destination
 	case event.Unsendable:
 		s.Status = event.Dead
 	case event.Returned:

@@ -42,20 +42,17 @@ import (
 
 // Outbox claims and marks events. Only the dispatch goroutine calls the methods that claim events.
 type Outbox interface {
-	// ClaimNotified claims the first new events after a notification, with a quicker statement than ClaimFresh.
-	ClaimNotified(ctx context.Context, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
-	// ClaimFresh claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
+	// ClaimNew claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
 	// searched, or at the lowest sequence number if fromStart is true.
-	ClaimFresh(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
+	ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
 	// ClaimDue claims retries and scheduled events that are due: a single suspect if suspects is true, and otherwise no suspects.
-	ClaimDue(ctx context.Context, suspects bool, limit scanner.Limit) (scanner.Claim, scanner.DueState, error)
+	ClaimDue(ctx context.Context, suspects bool, limit scanner.Limit) (claim scanner.Claim, hasSuspects bool, err error)
 
 	// Mark writes the outcomes of events to the table. unmarked contains the ids of events whose outcome was not written, each with the
 	// reason.
 	Mark(ctx context.Context, marks []event.Mark) (unmarked map[uuid.UUID]error, err error)
-	// RetryWaiting makes events due now that wait for a retry, and returns their number. filter selects them. maxDelay is the longest delay of
-	// a retry, so RetryWaiting does not search for events that are due later.
-	RetryWaiting(ctx context.Context, filter event.WaitingFilter, maxDelay time.Duration) (int, error)
+	// RetryWaiting makes events due now that wait for a destination, and returns their number.
+	RetryWaiting(ctx context.Context, filter event.WaitingFilter) (int, error)
 }
 
 // Table contains the operations on the outbox table, grouped by the part of the relay that uses them. A scanner.Scanner provides them all.

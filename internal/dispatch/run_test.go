@@ -23,9 +23,7 @@ type fakes struct {
 	mu      sync.Mutex
 	pending []event.Event
 	claims  int
-	// notifiedClaims is the number of calls of ClaimNotified.
-	notifiedClaims int
-	marked         []event.Mark
+	marked  []event.Mark
 
 	claimErr error
 	markErr  error
@@ -56,7 +54,7 @@ func (f *fakes) locked(do func()) {
 	do()
 }
 
-func (f *fakes) ClaimFresh(ctx context.Context, fromStart bool, limit scanner.Limit) (c scanner.Claim, l scanner.DatabaseState, err error) {
+func (f *fakes) ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limit) (c scanner.Claim, l scanner.DatabaseState, err error) {
 	if f.frozen {
 		<-ctx.Done()
 		return c, l, ctx.Err()
@@ -84,18 +82,13 @@ func (f *fakes) ClaimFresh(ctx context.Context, fromStart bool, limit scanner.Li
 	return c, l, err
 }
 
-func (f *fakes) ClaimNotified(ctx context.Context, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
-	f.locked(func() { f.notifiedClaims++ })
-	return f.ClaimFresh(ctx, false, limit)
-}
-
-func (f *fakes) ClaimDue(_ context.Context, suspects bool, _ scanner.Limit) (c scanner.Claim, left scanner.DueState, _ error) {
+func (f *fakes) ClaimDue(_ context.Context, suspects bool, _ scanner.Limit) (c scanner.Claim, hasSuspects bool, _ error) {
 	f.locked(func() {
-		if left.HasSuspects = len(f.suspects) > 0; left.HasSuspects && suspects {
+		if hasSuspects = len(f.suspects) > 0; hasSuspects && suspects {
 			c, f.suspects = scanner.Claim{ID: uuid.New(), Events: f.suspects[:1]}, f.suspects[1:]
 		}
 	})
-	return c, left, nil
+	return c, hasSuspects, nil
 }
 
 func (f *fakes) Mark(_ context.Context, s []event.Mark) (left map[uuid.UUID]error, err error) {
@@ -112,7 +105,7 @@ func (f *fakes) Mark(_ context.Context, s []event.Mark) (left map[uuid.UUID]erro
 	return left, err
 }
 
-func (f *fakes) RetryWaiting(context.Context, event.WaitingFilter, time.Duration) (int, error) {
+func (f *fakes) RetryWaiting(context.Context, event.WaitingFilter) (int, error) {
 	return 0, nil
 }
 
@@ -121,7 +114,9 @@ func (f *fakes) Release(_ context.Context, keys []string) (int, error) {
 	return 0, nil
 }
 
-func (f *fakes) FindReleasable(context.Context) ([]string, error) { return nil, nil }
+func (f *fakes) Sweep(context.Context) (int, bool, error) { return 0, false, nil }
+
+func (f *fakes) MoveBookmarks(context.Context) error { return nil }
 
 func (f *fakes) RenewLeases(context.Context, []scanner.ClaimedEvent) (err error) {
 	f.locked(func() { f.renewals++; err = f.markErr })
@@ -288,7 +283,7 @@ func TestClaimTimeoutDependsOnTheLease(t *testing.T) {
 			f := &fakes{frozen: true}
 			r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry())}, f.table(), f, nil)
 			began := time.Now()
-			_, _, err := newDispatcher(r).claimNew(t.Context(), wakeUp{}, false, scanner.Limit{})
+			_, _, err := newDispatcher(r).claimNew(t.Context(), false, scanner.Limit{})
 			if took := time.Since(began); took != want || err == nil || !strings.Contains(err.Error(), "--lease") {
 				t.Errorf("a lease of %s: %v after %s, want an error that names --lease after %s", lease, err, took, want)
 			}

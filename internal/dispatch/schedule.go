@@ -79,7 +79,7 @@ func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state sc
 	}
 	elapsed := startedAt.Sub(s.rateMeasuredAt)
 	switch {
-	case leftBacklog(claim):
+	case claim.More:
 		s.setBusy(true)
 	case elapsed < minRateInterval:
 		return

@@ -29,14 +29,13 @@ func (r *Relay) retryWaiting(ctx context.Context) {
 
 // makeDue makes the waiting events that match filter due immediately, so that the next poll claims them.
 func (r *Relay) makeDue(ctx context.Context, filter event.WaitingFilter) {
-	filter.Error = storableText(filter.Error)
 	all := filter.Limit == 0
 	for more := true; more; {
 		if all || filter.Limit > retryWaitingSize {
 			filter.Limit = retryWaitingSize
 		}
 		statementCtx, cancel := context.WithTimeout(ctx, retryWaitingTimeout)
-		n, err := r.table.Outbox.RetryWaiting(statementCtx, filter, r.opts.Policy.BackoffMax)
+		n, err := r.table.Outbox.RetryWaiting(statementCtx, filter)
 		cancel()
 		if err != nil {
 			r.opts.Logger.Debug("waiting events not made due", "error", err)

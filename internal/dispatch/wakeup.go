@@ -30,9 +30,6 @@ type wakeUp struct {
 	slept  bool // whether the relay slept before the poll, so that writers had to notify it of each new event
 }
 
-// expectsFew reports whether the poll will probably find only one or two events: the relay was idle, and the first notification woke it.
-func (w wakeUp) expectsFew() bool { return w.slept && w.reason == ReasonNotify }
-
 // isScanAfterSleep reports whether the relay slept until the scan interval was over, without a notification. If the poll finds events,
 // their notifications were lost or are late.
 func (w wakeUp) isScanAfterSleep() bool { return w.slept && w.reason == ReasonScan }
@@ -49,7 +46,7 @@ func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner
 	sameReason := wakeUp{reason: last.reason} // the next poll only continues the last one
 	wait, sleep := d.schedule.nextWait(time.Now(), claim, state)
 	if wait == 0 {
-		if leftBacklog(claim) {
+		if claim.More {
 			return wakeUp{reason: ReasonBacklog}
 		}
 		return sameReason

@@ -53,8 +53,8 @@ func TestHowASleepEnds(t *testing.T) {
 		insert(1)
 		listener.rung <- struct{}{}
 		synctest.Wait()
-		if n := f.count(event.Published); n != 1 || f.notifiedClaims != 1 {
-			t.Errorf("after a notification: %d PUBLISHED by %d quick claims, want 1 by 1", n, f.notifiedClaims)
+		if n := f.count(event.Published); n != 1 {
+			t.Errorf("after a notification: %d PUBLISHED, want 1", n)
 		}
 		insert(3) // without a notification
 		awaitPublished(4)

@@ -147,13 +147,13 @@ func closeConn(ctx context.Context, conn *pgx.Conn) {
 	_ = conn.Close(ctx)
 }
 
-// query executes a statement and returns its rows, each converted by readRow.
-func query[T any](ctx context.Context, c *checker, statement string, args []any, readRow pgx.RowToFunc[T]) ([]T, error) {
-	rows, err := c.conn.Query(ctx, statement, append([]any{pgx.QueryExecModeExec}, args...)...)
+// query executes a statement and returns its rows, each as a struct with a field for each column.
+func query[T any](ctx context.Context, c *checker, statement string, args pgx.StrictNamedArgs) ([]T, error) {
+	rows, err := c.conn.Query(ctx, statement, pgx.QueryExecModeExec, args)
 	if err != nil {
 		return nil, err
 	}
-	return pgx.CollectRows(rows, readRow)
+	return pgx.CollectRows(rows, pgx.RowToStructByName[T])
 }
 
 // eventsTable returns the quoted name of the events table, with its schema.

@@ -159,18 +159,20 @@ func TestDrift(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
 	env.exec("alter table outbox.events disable trigger events_doorbell",
-		"drop trigger events_status_goes_with_timestamps on outbox.events",
+		"drop trigger events_follow_status on outbox.events",
+		"alter table outbox.events disable trigger events_schedule",
 		"create or replace function outbox.ring() returns trigger language plpgsql as 'begin return null; end'",
 		"drop index outbox.events_due",
 		"create index mine on outbox.events (created_at) where status = 'DEAD'",
-		"update pg_index set indisvalid = false where indexrelid = 'outbox.events_fresh'::regclass",
+		"update pg_index set indisvalid = false where indexrelid = 'outbox.events_new'::regclass",
 		"alter table outbox.events set (fillfactor = 100)")
 	findings := env.examine()
 	env.want(findings, "doorbell", Failure, "disabled")
-	env.want(findings, "status guard", Warning, "missing")
+	env.want(findings, "status trigger", Warning, "missing")
+	env.want(findings, "schedule trigger", Warning, "disabled")
 	env.want(findings, "functions", Failure, "ring was altered")
 	env.want(findings, "indexes", Failure, "events_due is missing")
-	env.want(findings, "indexes", Failure, "events_fresh is invalid")
+	env.want(findings, "indexes", Failure, "events_new is invalid")
 	env.want(findings, "indexes", Warning, "mine depends on status, which every claim changes")
 	env.want(findings, "storage parameters", Warning, "fillfactor=45")
 	env.want(findings, "scan interval", Warning, "until notifications work again")
@@ -192,16 +194,16 @@ func TestAlteredDefaultOfRang(t *testing.T) {
 func TestDeadAndLateEvents(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, available_at, created_at,
+	env.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, available_at, created_at,
 			last_error, timeline)
-		values ('a', '1', 'e', '{}', 'DEAD', 'infinity', now(), 'no queue is bound to x', '[{"n": 1, "outcome": "returned"}]'),
-		       ('a', '1', 'e', '{}', 'PENDING', now() - interval '90 minutes', now() - interval '90 minutes', null, null),
-		       ('a', '1', 'e', '{}', 'PENDING', 'infinity', now(), null, null)`)
+		values ('a', '1', 'e', '{}', 'DEAD', 'operator', now(), now(), 'no queue is bound to x', '[{"n": 1, "outcome": "returned"}]'),
+		       ('a', '1', 'e', '{}', 'PENDING', 'relay', now() - interval '90 minutes', now() - interval '90 minutes', null, null),
+		       ('a', '1', 'e', '{}', 'PENDING', 'relay', 'infinity', now(), null, null)`)
 	findings := env.examine()
 	env.want(findings, "events never due", Warning, "1 PENDING with infinity")
 	env.want(findings, "DEAD events", Warning, "1")
 	env.want(findings, "oldest waiting event", Warning, "1h3")
-	env.exec(`update outbox.events set available_at = now() + interval '1 second', last_error = 'full' where available_at < created_at + interval '1 second'`)
+	env.exec(`update outbox.events set available_at = now() + interval '1 second', waits_for = 'destination', waits_on = 'x' where waits_for = 'relay'`)
 	env.want(env.examine(), "oldest waiting event", Warning, "1h3") // RabbitMQ has rejected this event again and again, because the queue is full
 	env.want(findings, "bindings", Warning, "1 of the events that are FAILED or DEAD were returned by RabbitMQ: no queue is bound to x")
 }
@@ -256,7 +258,7 @@ func TestChecksThatTimeOut(t *testing.T) {
 		c.findings, c.timeout = nil, 2*c.timeout
 		c.checkDatabase(t.Context())
 	}
-	for _, check := range []string{"table", "bindings"} {
+	for _, check := range []string{"events", "bindings"} {
 		env.want(c.findings, check, Failure, "deadline exceeded")
 	}
 	for _, f := range c.findings {

@@ -22,9 +22,10 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 
 // privilege is a privilege that sql/grants.sql grants.
 type privilege struct {
-	role    string // role in sql/grants.sql that gets the privilege
-	name    string // such as "insert on table events"
-	granted bool   // whether the current database role has the privilege
+	UserName string // the current database role
+	Role     string // role in sql/grants.sql that gets the privilege
+	Name     string // such as "insert on table events"
+	Granted  bool   // whether the current database role has the privilege
 }
 
 // checkPrivileges checks which commands of outbox-relay the current database role may run.
@@ -35,14 +36,16 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 		roles, privileges = append(roles, g.Role), append(privileges, g.Privilege)
 		kinds, objects = append(kinds, g.Kind), append(objects, g.Object)
 	}
-	var user string
-	found, err := query(ctx, c, c.statements.DoctorPrivileges, []any{c.opts.Schema, roles, privileges, kinds, objects},
-		func(row pgx.CollectableRow) (p privilege, err error) {
-			return p, row.Scan(&user, &p.role, &p.name, &p.granted)
-		})
+	found, err := query[privilege](ctx, c, c.statements.DoctorPrivileges, pgx.StrictNamedArgs{
+		"schema": c.opts.Schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects,
+	})
 	if err != nil {
 		c.addError(check, err, "")
 		return
+	}
+	var user string
+	if len(found) > 0 {
+		user = found[0].UserName
 	}
 	var allowed []string
 	healthy := true
@@ -51,10 +54,10 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 		hasTypical := false
 		for _, p := range found {
 			switch {
-			case p.role != entry.role:
-			case !p.granted:
-				missing = append(missing, p.name)
-			case p.name == entry.typicalPrivilege:
+			case p.Role != entry.role:
+			case !p.Granted:
+				missing = append(missing, p.Name)
+			case p.Name == entry.typicalPrivilege:
 				hasTypical = true
 			}
 		}
@@ -66,7 +69,7 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 			c.add(check, Failure, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
 		}
 	}
-	canSelect := slices.ContainsFunc(found, func(p privilege) bool { return p.granted && p.name == "select on table events" })
+	canSelect := slices.ContainsFunc(found, func(p privilege) bool { return p.Granted && p.Name == "select on table events" })
 	if len(allowed) == 0 && healthy && canSelect {
 		allowed = append(allowed, "list, show")
 	}

@@ -32,15 +32,10 @@ func (c *checker) checkSchema(ctx context.Context) {
 			"upgrade this program too, once the rolling upgrade is over")
 	} else {
 		c.addOK(check, "%q has version %d", c.opts.Schema, version)
-		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkStatusGuard, c.checkIndexes)
+		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
 	}
-	c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkVacuum, c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
-}
-
-// definition is the definition of a function or a trigger in the database.
-type definition struct {
-	name, text string
-	enabled    bool // whether the trigger is enabled; not used for functions
+	c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents, c.checkVacuum,
+		c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
 }
 
 // checkFunctions checks whether the SQL functions are as the migrations created them.
@@ -51,16 +46,14 @@ func (c *checker) checkFunctions(ctx context.Context) {
 		c.addError(check, err, "")
 		return
 	}
-	found, err := query(ctx, c, c.statements.DoctorFunctions, []any{c.opts.Schema}, func(row pgx.CollectableRow) (f definition, err error) {
-		return f, row.Scan(&f.name, &f.text)
-	})
+	found, err := query[struct{ Name, Body string }](ctx, c, c.statements.DoctorFunctions, pgx.StrictNamedArgs{"schema": c.opts.Schema})
 	if err != nil {
 		c.addError(check, err, "")
 		return
 	}
 	bodies := map[string]string{}
 	for _, f := range found {
-		bodies[f.name] = f.text
+		bodies[f.Name] = f.Body
 	}
 	var wrong []string
 	for _, name := range slices.Sorted(maps.Keys(expected.Functions)) {
@@ -78,22 +71,32 @@ func (c *checker) checkFunctions(ctx context.Context) {
 	c.addOK(check, "all %d are as the migrations created them", len(expected.Functions))
 }
 
-// checkStatusGuard checks the trigger that protects against mistakes when somebody updates events by hand. It refuses a status that
-// contradicts the event's timestamps.
-func (c *checker) checkStatusGuard(ctx context.Context) {
-	const check, name = "status guard", "events_status_goes_with_timestamps"
-	found, err := query(ctx, c, c.statements.DoctorTrigger, []any{c.eventsTable(), name}, func(row pgx.CollectableRow) (t definition, err error) {
-		return t, row.Scan(&t.name, &t.enabled, &t.text)
-	})
+// checkScheduleTrigger checks the trigger that keeps scheduled events out of the way of new ones.
+func (c *checker) checkScheduleTrigger(ctx context.Context) {
+	c.checkTrigger(ctx, "schedule trigger", "events_schedule", "BEFORE INSERT", "schedule()")
+}
+
+// checkStatusTrigger checks the trigger that sets waits_for after somebody has updated a status by hand.
+func (c *checker) checkStatusTrigger(ctx context.Context) {
+	c.checkTrigger(ctx, "status trigger", "events_follow_status", "AFTER UPDATE", "follow_status()")
+}
+
+// checkTrigger checks that the trigger with this name is enabled, and that its definition contains timing and function.
+func (c *checker) checkTrigger(ctx context.Context, check, name, timing, function string) {
+	type trigger struct {
+		Enabled    bool
+		Definition string
+	}
+	found, err := query[trigger](ctx, c, c.statements.DoctorTrigger, pgx.StrictNamedArgs{"table": c.eventsTable(), "trigger": name})
 	switch {
 	case err != nil:
 		c.addError(check, err, "")
 	case len(found) == 0:
 		c.add(check, Warning, "trigger "+name+" is missing", restoreRemedy)
-	case !found[0].enabled:
+	case !found[0].Enabled:
 		c.add(check, Warning, "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", c.eventsTable(), name))
-	case !strings.Contains(found[0].text, "AFTER UPDATE") || !strings.Contains(found[0].text, "refuse_status()"):
-		c.add(check, Warning, "trigger "+name+" was altered: "+found[0].text, restoreRemedy)
+	case !strings.Contains(found[0].Definition, timing) || !strings.Contains(found[0].Definition, function):
+		c.add(check, Warning, "trigger "+name+" was altered: "+found[0].Definition, restoreRemedy)
 	default:
 		c.addOK(check, "trigger %s exists and is enabled", name)
 	}
@@ -101,9 +104,9 @@ func (c *checker) checkStatusGuard(ctx context.Context) {
 
 // index is an index of the events table.
 type index struct {
-	name, definition string
-	valid            bool
-	claimColumns     []string // columns in the index that each claim updates, so that the index makes claims slower
+	Name, Definition string
+	Valid            bool
+	ClaimColumns     []string // columns in the index that each claim updates, so that the index makes claims slower
 }
 
 // checkIndexes checks whether the indexes are as the migrations created them, and whether other indexes make claims slower.
@@ -114,9 +117,7 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		c.addError(check, err, "")
 		return
 	}
-	found, err := query(ctx, c, c.statements.DoctorIndexes, []any{c.eventsTable()}, func(row pgx.CollectableRow) (i index, err error) {
-		return i, row.Scan(&i.name, &i.valid, &i.definition, &i.claimColumns)
-	})
+	found, err := query[index](ctx, c, c.statements.DoctorIndexes, pgx.StrictNamedArgs{"table": c.eventsTable()})
 	if err != nil {
 		c.addError(check, err, "")
 		return
@@ -127,21 +128,21 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		c.add(check, level, text, remedy)
 	}
 	for _, name := range slices.Sorted(maps.Keys(expected.Indexes)) {
-		at := slices.IndexFunc(found, func(i index) bool { return i.name == name })
+		at := slices.IndexFunc(found, func(i index) bool { return i.Name == name })
 		switch {
 		case at < 0:
 			addProblem(Failure, name+" is missing: claims read the whole table", restoreRemedy)
-		case !found[at].valid:
+		case !found[at].Valid:
 			addProblem(Failure, name+" is invalid, because CREATE INDEX CONCURRENTLY or REINDEX failed",
 				"reindex index concurrently "+pgx.Identifier{c.opts.Schema, name}.Sanitize())
-		case found[at].definition != expected.Indexes[name]:
-			addProblem(Failure, fmt.Sprintf("%s is %s, not %s", name, found[at].definition, expected.Indexes[name]), restoreRemedy)
+		case found[at].Definition != expected.Indexes[name]:
+			addProblem(Failure, fmt.Sprintf("%s is %s, not %s", name, found[at].Definition, expected.Indexes[name]), restoreRemedy)
 		}
 	}
 	for _, i := range found {
-		if len(i.claimColumns) > 0 {
+		if len(i.ClaimColumns) > 0 {
 			addProblem(Warning, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost "+
-				"twice as much", i.name, strings.Join(i.claimColumns, ", ")),
+				"twice as much", i.Name, strings.Join(i.ClaimColumns, ", ")),
 				"drop it; outbox-relay list finds events by their status without it")
 		}
 	}

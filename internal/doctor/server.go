@@ -15,44 +15,48 @@ const (
 	maxClockSkew       = 5 * time.Second
 )
 
+// serverState is the row of the statement DoctorServer.
+type serverState struct {
+	Version       string
+	VersionNumber int
+	IsStandby     bool
+	Now           time.Time
+	Autovacuum    bool
+	MaxPrepared   int // maximum number of prepared transactions
+}
+
 // checkServer checks the version and the settings of the PostgreSQL server, and compares its clock with that of this host.
 func (c *checker) checkServer(ctx context.Context) {
 	const check = "PostgreSQL"
-	var version string
-	var versionNumber int
-	var isStandby, autovacuum bool
-	var serverTime time.Time
-	var port *int
-	var maxPrepared int
 	queriedAt := time.Now()
-	_, err := query(ctx, c, c.statements.DoctorServer, nil, func(row pgx.CollectableRow) (struct{}, error) {
-		return struct{}{}, row.Scan(&version, &versionNumber, &isStandby, &serverTime, &port, &autovacuum, &maxPrepared)
-	})
+	rows, err := query[serverState](ctx, c, c.statements.DoctorServer, nil)
 	roundTrip := time.Since(queriedAt)
-	switch {
-	case err != nil:
+	if err != nil {
 		c.addError(check, err, "the connection works, but a simple query fails: look at the server's log")
 		return
-	case versionNumber < minPostgresVersion:
-		c.add(check, Failure, "version "+version, "the schema needs PostgreSQL 14 or newer")
-	case isStandby:
+	}
+	server := rows[0]
+	switch {
+	case server.VersionNumber < minPostgresVersion:
+		c.add(check, Failure, "version "+server.Version, "the schema needs PostgreSQL 14 or newer")
+	case server.IsStandby:
 		c.add(check, Failure, "this server is a standby, which is read-only", "set --database-url to the primary "+
 			"(several hosts and target_session_attrs=read-write)")
 	default:
-		c.addOK(check, "version %s, answers in %s", version, roundTrip.Round(10*time.Microsecond))
+		c.addOK(check, "version %s, answers in %s", server.Version, roundTrip.Round(10*time.Microsecond))
 	}
-	if skew := serverTime.Sub(queriedAt.Add(roundTrip / 2)).Abs(); skew > maxClockSkew {
+	if skew := server.Now.Sub(queriedAt.Add(roundTrip / 2)).Abs(); skew > maxClockSkew {
 		c.add("clock", Warning, fmt.Sprintf("the clocks of this host and the database differ by %s", skew.Round(time.Second)),
 			"synchronize the clocks with NTP; otherwise only logs are hard to compare")
 	} else {
 		c.addOK("clock", "the clocks of this host and the database differ by %s", skew.Round(time.Millisecond))
 	}
-	if !autovacuum {
+	if !server.Autovacuum {
 		c.add("autovacuum", Failure, "is off", "turn it on, because without it the outbox grows for ever")
 	}
-	if maxPrepared > 0 && c.opts.ListenConfig != nil {
+	if server.MaxPrepared > 0 && c.opts.ListenConfig != nil {
 		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails after an insert "+
-			"that notified a relay", maxPrepared), "if services prepare transactions that insert events: run the relays with "+
+			"that notified a relay", server.MaxPrepared), "if services prepare transactions that insert events: run the relays with "+
 			"--wake=none, and: alter table "+c.eventsTable()+" disable trigger events_doorbell")
 	}
 }

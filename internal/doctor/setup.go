@@ -50,22 +50,22 @@ type Database interface {
 
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DoctorStatements.Setup returns.
 type setupRow struct {
-	role              string
-	missingPrivileges []string // privileges that a relay needs and the role lacks
-	hiddenTables      []string // tables of which row level security hides all rows from the role
-	filteredTables    []string // tables of which row level security may hide some rows
-	connectionLimit   *int     // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
+	Role              string
+	MissingPrivileges []string // privileges that a relay needs and the role lacks
+	HiddenTables      []string // tables of which row level security hides all rows from the role
+	FilteredTables    []string // tables of which row level security may hide some rows
+	ConnectionLimit   *int     // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
 
 	// The following fields describe the database, and are the same in all rows.
-	tableExists       bool  // whether the events table exists
-	partitioned       *bool // whether this table is partitioned, or divided into chunks by TimescaleDB
-	readOnly          bool
-	sequenceCache     *int64  // number of sequence numbers that a session takes at a time
-	triggerEnabled    *bool   // whether the events_doorbell trigger fires; nil if it is missing
-	triggerDefinition *string // definitions of this trigger and of the rang column; the trigger fires only if rang is true
-	triggersOffFor    *string // roles and databases for which session_replication_role disables triggers; nil if there are none
-	queueUsage        float64 // how full the notification queue is, from 0 to 1
-	queueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
+	TableExists       bool  // whether the events table exists
+	Partitioned       *bool // whether this table is partitioned, or divided into chunks by TimescaleDB
+	ReadOnly          bool
+	SequenceCache     *int64  // number of sequence numbers that a session takes at a time
+	TriggerEnabled    *bool   // whether the events_doorbell trigger fires; nil if it is missing
+	TriggerDefinition *string // definitions of this trigger and of the rang column; the trigger fires only if rang is true
+	TriggersOffFor    *string // roles and databases for which session_replication_role disables triggers; nil if there are none
+	QueueUsage        float64 // how full the notification queue is, from 0 to 1
+	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
 
 // CheckSetup checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
@@ -88,11 +88,9 @@ func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bo
 	// A batch is one transaction and one round trip. Behind a pooler the search_path has to be set for each transaction.
 	batch := &pgx.Batch{}
 	batch.Queue("select " + sql.SetLocalSearchPath)
-	batch.Queue(statements.Setup, schema, append([]string{}, roles...), privileges, kinds, objects).Query(func(result pgx.Rows) (err error) {
-		rows, err = pgx.CollectRows(result, func(row pgx.CollectableRow) (s setupRow, err error) {
-			return s, row.Scan(&s.role, &s.missingPrivileges, &s.hiddenTables, &s.filteredTables, &s.connectionLimit, &s.tableExists, &s.partitioned, &s.readOnly,
-				&s.sequenceCache, &s.triggerEnabled, &s.triggerDefinition, &s.triggersOffFor, &s.queueUsage, &s.queueBlocker)
-		})
+	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects}
+	batch.Queue(statements.Setup, args).Query(func(result pgx.Rows) (err error) {
+		rows, err = pgx.CollectRows(result, pgx.RowToStructByName[setupRow])
 		return err
 	})
 	err = db.SendBatch(ctx, batch).Close()
@@ -106,7 +104,7 @@ func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bo
 		return nil, nil
 	}
 	first := &rows[0] // for the fields that are the same in all rows
-	if !first.tableExists {
+	if !first.TableExists {
 		return []Finding{first.checkTable(schema)}, nil
 	}
 	findings := []Finding{
@@ -132,12 +130,12 @@ func Explain(ctx context.Context, db Database, schema string, err error) error {
 func (s *setupRow) checkTable(schema string) Finding {
 	f := Finding{Check: "table events", Level: OK, Text: "exists, and can be written to"}
 	switch {
-	case !s.tableExists:
+	case !s.TableExists:
 		f.fail("there is no table "+qualified(schema, "events"), "if it was renamed, rename it back; if it was dropped, drop the schema and migrate again")
-	case *s.partitioned:
+	case *s.Partitioned:
 		f.fail("its events are in partitions, which relays can't use, because they find events by their physical position in one table",
 			"make it an ordinary table; relays delete old events by themselves (--retention)")
-	case s.readOnly:
+	case s.ReadOnly:
 		f.fail("the database is read-only", "if it is a standby, set --database-url to the primary (several hosts and "+
 			"target_session_attrs=read-write); else find out who set default_transaction_read_only: some platforms do when a disk is full")
 		f.IsOutage = true
@@ -149,8 +147,8 @@ func (s *setupRow) checkTable(schema string) Finding {
 // inserts.
 func (s *setupRow) checkSequence(schema string) Finding {
 	f := Finding{Check: "sequence", Level: OK, Text: "numbers events in the order of their inserts"}
-	if s.sequenceCache != nil && *s.sequenceCache > 1 {
-		f.warn(fmt.Sprintf("each session takes %d numbers at a time: events with an old number wait for the scan", *s.sequenceCache),
+	if s.SequenceCache != nil && *s.SequenceCache > 1 {
+		f.warn(fmt.Sprintf("each session takes %d numbers at a time: events with an old number wait for the scan", *s.SequenceCache),
 			"alter sequence "+qualified(schema, "events_sequence_seq")+" cache 1; open sessions first use the numbers that they have")
 	}
 	return f
@@ -161,18 +159,18 @@ func (s *setupRow) checkSequence(schema string) Finding {
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	const name = "events_doorbell"
 	f := Finding{Check: "doorbell", Level: OK, Text: "trigger " + name + " exists and is enabled"}
-	requiredParts := []string{ // texts that must occur in s.triggerDefinition
+	requiredParts := []string{ // texts that must occur in s.TriggerDefinition
 		"AFTER INSERT", "WHEN (new.rang)", "ring()", "pg_current_xact_id", "pg_try_advisory_lock", fmt.Sprint(sql.DoorbellLockKey(schema)),
 	}
 	switch {
-	case s.triggerEnabled == nil:
+	case s.TriggerEnabled == nil:
 		f.Text, f.Remedy = "trigger "+name+" is missing", restoreRemedy
-	case !*s.triggerEnabled:
+	case !*s.TriggerEnabled:
 		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", qualified(schema, "events"), name)
-	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(*s.triggerDefinition, part) }):
-		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.triggerDefinition, restoreRemedy
-	case s.triggersOffFor != nil && relaysListen:
-		f.warn("session_replication_role is replica for "+*s.triggersOffFor+", which disables triggers: events inserted there wait for the scan",
+	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(*s.TriggerDefinition, part) }):
+		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.TriggerDefinition, restoreRemedy
+	case s.TriggersOffFor != nil && relaysListen:
+		f.warn("session_replication_role is replica for "+*s.TriggersOffFor+", which disables triggers: events inserted there wait for the scan",
 			"if services insert events there, reset it: alter role ... reset session_replication_role, or alter database")
 		return f
 	default:
@@ -188,17 +186,17 @@ func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 
 // checkNotificationQueue checks whether PostgreSQL's notification queue fills up.
 func (s *setupRow) checkNotificationQueue() Finding {
-	f := Finding{Check: QueueCheck, Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.queueUsage)}
-	if s.queueUsage < queueWarningUsage {
+	f := Finding{Check: QueueCheck, Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.QueueUsage)}
+	if s.QueueUsage < queueWarningUsage {
 		return f
 	}
 	session := "this role can't see which session has the oldest transaction"
-	if s.queueBlocker != nil {
-		session = "the oldest transaction is that of " + *s.queueBlocker
+	if s.QueueBlocker != nil {
+		session = "the oldest transaction is that of " + *s.QueueBlocker
 	}
 	f.warn(f.Text+", because a session that LISTENs has a transaction open; "+session,
 		"end it: select pg_terminate_backend(PID). When the queue is full, all commits that NOTIFY fail; relays stop using notifications at 25 %")
-	if s.queueUsage >= queueFailureUsage {
+	if s.QueueUsage >= queueFailureUsage {
 		f.Level = Failure
 	}
 	return f
@@ -206,17 +204,17 @@ func (s *setupRow) checkNotificationQueue() Finding {
 
 // checkGrants checks whether the role has the privileges that a relay needs.
 func (s *setupRow) checkGrants() Finding {
-	f := Finding{Check: "grants", Level: OK, Text: "role " + s.role + " has the privileges that a relay needs", MattersOnlyToRelays: true}
-	if len(s.missingPrivileges) == 0 {
+	f := Finding{Check: "grants", Level: OK, Text: "role " + s.Role + " has the privileges that a relay needs", MattersOnlyToRelays: true}
+	if len(s.MissingPrivileges) == 0 {
 		return f
 	}
 	var remedy []string
-	for _, privilege := range s.missingPrivileges {
-		remedy = append(remedy, "grant "+privilege+" to "+quoteIdentifier(s.role))
+	for _, privilege := range s.MissingPrivileges {
+		remedy = append(remedy, "grant "+privilege+" to "+quoteIdentifier(s.Role))
 	}
-	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.role, strings.Join(s.missingPrivileges, "; ")), strings.Join(remedy, "; "))
+	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.Role, strings.Join(s.MissingPrivileges, "; ")), strings.Join(remedy, "; "))
 	// Without the privileges to delete events and to save reports, relays can still send events.
-	f.StopsAllEvents = slices.ContainsFunc(s.missingPrivileges, func(privilege string) bool {
+	f.StopsAllEvents = slices.ContainsFunc(s.MissingPrivileges, func(privilege string) bool {
 		return !strings.HasPrefix(privilege, "delete ") && !strings.HasSuffix(privilege, ".relays")
 	})
 	return f
@@ -224,14 +222,14 @@ func (s *setupRow) checkGrants() Finding {
 
 // checkRowSecurity checks whether row level security hides rows from the role.
 func (s *setupRow) checkRowSecurity() Finding {
-	f := Finding{Check: "row level security", Level: OK, Text: "hides nothing from role " + s.role}
+	f := Finding{Check: "row level security", Level: OK, Text: "hides nothing from role " + s.Role}
 	switch {
-	case len(s.hiddenTables) > 0:
-		f.fail(fmt.Sprintf("hides all rows of %s from role %s", strings.Join(s.hiddenTables, " and "), s.role),
-			s.policyRemedy(s.hiddenTables))
-	case len(s.filteredTables) > 0:
+	case len(s.HiddenTables) > 0:
+		f.fail(fmt.Sprintf("hides all rows of %s from role %s", strings.Join(s.HiddenTables, " and "), s.Role),
+			s.policyRemedy(s.HiddenTables))
+	case len(s.FilteredTables) > 0:
 		f.warn(fmt.Sprintf("policies decide which rows of %s role %s sees: a relay never sends an event that it does not see",
-			strings.Join(s.filteredTables, " and "), s.role), s.policyRemedy(s.filteredTables))
+			strings.Join(s.FilteredTables, " and "), s.Role), s.policyRemedy(s.FilteredTables))
 	}
 	return f
 }
@@ -240,7 +238,7 @@ func (s *setupRow) checkRowSecurity() Finding {
 func (s *setupRow) policyRemedy(tables []string) string {
 	var remedy []string
 	for _, name := range tables {
-		remedy = append(remedy, fmt.Sprintf("alter table %s disable row level security; or: create policy relay on %[1]s to %s using (true)", name, quoteIdentifier(s.role)))
+		remedy = append(remedy, fmt.Sprintf("alter table %s disable row level security; or: create policy relay on %[1]s to %s using (true)", name, quoteIdentifier(s.Role)))
 	}
 	return strings.Join(remedy, "; ")
 }
@@ -248,9 +246,9 @@ func (s *setupRow) policyRemedy(tables []string) string {
 // checkConnectionLimit checks whether the role and the database allow as many connections as a relay opens.
 func (s *setupRow) checkConnectionLimit() Finding {
 	f := Finding{Check: "connection limit", Level: OK, Text: "is high enough for a relay", MattersOnlyToRelays: true}
-	if s.connectionLimit != nil && *s.connectionLimit < maxRelayConnections {
-		f.warn(fmt.Sprintf("role %s may have %d connections here, but each relay opens up to %d", s.role, *s.connectionLimit, maxRelayConnections),
-			fmt.Sprintf("alter role %s connection limit -1, or the database's", quoteIdentifier(s.role)))
+	if s.ConnectionLimit != nil && *s.ConnectionLimit < maxRelayConnections {
+		f.warn(fmt.Sprintf("role %s may have %d connections here, but each relay opens up to %d", s.Role, *s.ConnectionLimit, maxRelayConnections),
+			fmt.Sprintf("alter role %s connection limit -1, or the database's", quoteIdentifier(s.Role)))
 	}
 	return f
 }

@@ -22,25 +22,16 @@ const (
 	maxDeadRows          = 100_000         // how many dead rows the table may have; more are allowed if there are even more live rows
 )
 
-// maxExactCount is the maximum number of events that the statement DoctorTable counts exactly. If there are more, it returns 1001.
-const maxExactCount = 1000
-
 // tableState is the state of the events table, as the statement DoctorTable returns it.
 type tableState struct {
-	storageParameters  []string   // the storage parameters of the table, such as fillfactor=45
-	liveRows, deadRows int64      // PostgreSQL's estimates of the numbers of rows
-	lastAutovacuum     *time.Time // nil if there was none
-	deadEvents         int        // number of events with the status DEAD
-	neverDueEvents     int        // number of PENDING events that are never sent, because their available_at is infinity
-	latenessSeconds    *float64   // how late the oldest event that should have been sent is; nil if there is no such event
+	StorageParameters  []string   // the storage parameters of the table, such as fillfactor=45
+	LiveRows, DeadRows int64      // PostgreSQL's estimates of the numbers of rows
+	LastAutovacuum     *time.Time // nil if there was none
 }
 
-// checkTable checks whether the table has too many dead rows, and whether there are events that are DEAD, late, or will never be due.
+// checkTable checks the storage parameters of the table, and whether it has too many dead rows.
 func (c *checker) checkTable(ctx context.Context) {
-	rows, err := query(ctx, c, c.statements.DoctorTable, []any{c.eventsTable()}, func(row pgx.CollectableRow) (table tableState, err error) {
-		return table, row.Scan(&table.storageParameters, &table.liveRows, &table.deadRows, &table.lastAutovacuum, &table.deadEvents,
-			&table.neverDueEvents, &table.latenessSeconds)
-	})
+	rows, err := query[tableState](ctx, c, c.statements.DoctorTable, pgx.StrictNamedArgs{"table": c.eventsTable()})
 	if err == nil && len(rows) == 0 {
 		err = fmt.Errorf("%s is not a table", c.eventsTable())
 	}
@@ -53,39 +44,39 @@ func (c *checker) checkTable(ctx context.Context) {
 		c.checkStorageParameters(table)
 	}
 	when := "autovacuum has not cleaned it yet"
-	if table.lastAutovacuum != nil {
-		when = "last autovacuum " + table.lastAutovacuum.UTC().Format(time.RFC3339)
+	if table.LastAutovacuum != nil {
+		when = "last autovacuum " + table.LastAutovacuum.UTC().Format(time.RFC3339)
 	}
 	level := OK
-	if table.deadRows > maxDeadRows && table.deadRows > table.liveRows {
+	if table.DeadRows > maxDeadRows && table.DeadRows > table.LiveRows {
 		level = Warning
 	}
-	c.add("dead rows", level, fmt.Sprintf("%d dead, %d live; %s", table.deadRows, table.liveRows, when),
+	c.add("dead rows", level, fmt.Sprintf("%d dead, %d live; %s", table.DeadRows, table.LiveRows, when),
 		"autovacuum is too slow, or is held back by a transaction (see below); clean up once with: vacuum "+c.eventsTable())
-	if table.deadEvents > 0 {
-		c.add("DEAD events", Warning, formatCount(table.deadEvents), "outbox-relay list --status DEAD")
+}
+
+// checkEvents checks whether there are events that are DEAD, late, or will never be due.
+func (c *checker) checkEvents(ctx context.Context) {
+	status, err := admin.ReadStatus(ctx, c.conn, c.opts.Schema)
+	if err != nil {
+		c.addError("events", err, "")
+		return
+	}
+	if dead := status.Events[event.Dead]; dead > 0 {
+		c.add("DEAD events", Warning, fmt.Sprint(dead), "outbox-relay list --status DEAD")
 	} else {
 		c.addOK("DEAD events", "none")
 	}
-	if table.neverDueEvents > 0 {
-		c.add("events never due", Warning, formatCount(table.neverDueEvents)+" PENDING with infinity as available_at: no relay sends them",
+	if status.NeverDue > 0 {
+		c.add("events never due", Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",
 			"outbox-relay redeliver ID --reason WHY, or discard them")
 	}
-	if lateness := toDuration(table.latenessSeconds); lateness > maxLateness {
+	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > maxLateness {
 		c.add("oldest waiting event", Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
-			"outbox-relay list --status PENDING --oldest-first; LAST ERROR or the relay's log says why it waits")
+			"outbox-relay list --status PENDING --oldest-first; outbox-relay show ID or the relay's log says why it waits")
 	} else {
 		c.addOK("oldest waiting event", "none is late by more than %s", maxLateness)
 	}
-}
-
-// formatCount formats a number of events. The statement DoctorTable stops counting soon after maxExactCount, so higher numbers are not
-// exact.
-func formatCount(n int) string {
-	if n > maxExactCount {
-		return fmt.Sprintf("more than %d", maxExactCount)
-	}
-	return fmt.Sprint(n)
 }
 
 // checkStorageParameters checks whether the table still has the storage parameters that the migrations set, such as fillfactor.
@@ -98,7 +89,7 @@ func (c *checker) checkStorageParameters(t *tableState) {
 	}
 	var altered []string
 	for _, option := range expected.Options {
-		if !slices.Contains(t.storageParameters, option) {
+		if !slices.Contains(t.StorageParameters, option) {
 			altered = append(altered, option)
 		}
 	}
@@ -113,46 +104,44 @@ func (c *checker) checkStorageParameters(t *tableState) {
 
 // vacuumBlocker is something that keeps vacuum from removing dead rows, such as an open transaction.
 type vacuumBlocker struct {
-	kind              string   // "session", "prepared transaction", "replication slot" or "standby"
-	name              string   // the pid of a session, or the name of a prepared transaction, replication slot or standby
-	roleOrState       string   // the database role; for a replication slot, "active" or "unused"
-	activity          string   // state and query of a session; for the other kinds, a description
-	laterTransactions *int64   // number of transactions that have begun after it; nil if unknown
-	ageSeconds        *float64 // how long the transaction has been open; nil if unknown
+	Kind              string   // "session", "prepared transaction", "replication slot" or "standby"
+	Name              string   // the pid of a session, or the name of a prepared transaction, replication slot or standby
+	RoleOrState       string   // the database role; for a replication slot, "active" or "unused"
+	Activity          string   // state and query of a session; for the other kinds, a description
+	LaterTransactions *int64   // number of transactions that have begun after it; nil if unknown
+	AgeSeconds        *float64 // how long the transaction has been open; nil if unknown
 }
 
 // checkVacuum looks for transactions that are open for too long, and for other things that keep vacuum from removing dead rows.
 func (c *checker) checkVacuum(ctx context.Context) {
 	const check = "oldest transaction"
-	blockers, err := query(ctx, c, c.statements.DoctorHolders, nil, func(row pgx.CollectableRow) (b vacuumBlocker, err error) {
-		return b, row.Scan(&b.kind, &b.name, &b.roleOrState, &b.laterTransactions, &b.ageSeconds, &b.activity)
-	})
+	blockers, err := query[vacuumBlocker](ctx, c, c.statements.DoctorHolders, nil)
 	if err != nil {
 		c.addError(check, err, "")
 		return
 	}
 	healthy := true
 	for _, b := range blockers {
-		isTooOld := toDuration(b.ageSeconds) > c.maxTransactionAge
-		if !isTooOld && (b.laterTransactions == nil || *b.laterTransactions < maxLaterTransactions) {
+		isTooOld := toDuration(b.AgeSeconds) > c.maxTransactionAge
+		if !isTooOld && (b.LaterTransactions == nil || *b.LaterTransactions < maxLaterTransactions) {
 			continue
 		}
 		healthy = false
 		age := ""
-		if b.ageSeconds != nil {
-			age = ", open for " + toDuration(b.ageSeconds).Round(time.Second).String()
+		if b.AgeSeconds != nil {
+			age = ", open for " + toDuration(b.AgeSeconds).Round(time.Second).String()
 		}
-		name := b.kind + " " + b.name
+		name := b.Kind + " " + b.Name
 		remedy := map[string]string{
-			"session":              "end its transaction, or: select pg_terminate_backend(" + b.name + ")",
+			"session":              "end its transaction, or: select pg_terminate_backend(" + b.Name + ")",
 			"prepared transaction": "end it with commit prepared or rollback prepared",
-			"replication slot":     "if it is no longer used: select pg_drop_replication_slot('" + b.name + "')",
+			"replication slot":     "if it is no longer used: select pg_drop_replication_slot('" + b.Name + "')",
 			"standby":              "end the long query on the standby, or set hot_standby_feedback to off there",
-		}[b.kind]
-		if b.kind == "session" {
-			name = "pid " + b.name
+		}[b.Kind]
+		if b.Kind == "session" {
+			name = "pid " + b.Name
 		}
-		c.add(check, Warning, fmt.Sprintf("%s (%s)%s keeps vacuum from removing deleted rows: %s", name, b.roleOrState, age, b.activity), remedy)
+		c.add(check, Warning, fmt.Sprintf("%s (%s)%s keeps vacuum from removing deleted rows: %s", name, b.RoleOrState, age, b.Activity), remedy)
 	}
 	if healthy {
 		c.addOK(check, "nothing has held back vacuum for longer than %s", c.maxTransactionAge)

@@ -16,11 +16,12 @@ import (
 func BenchmarkMillion(b *testing.B) {
 	p := newTestPage(b)
 	p.exec(`insert into outbox.events (id, created_at, available_at, aggregate_type, aggregate_id, event_type, payload, status,
-			published_at, last_error, timeline, ordering_key)
+			waits_for, finished_at, published_at, last_error, timeline, ordering_key)
 		select ('0' || to_hex((extract(epoch from t) * 1000)::bigint) || '7' || substr(gen_random_uuid()::text, 16))::uuid, t,
-			case when kind = 'DEAD' then 'infinity' when kind = 'FAILED' then now() + interval '1 hour' else t end,
+			case when kind = 'FAILED' then now() + interval '1 hour' else t end,
 			'order', (n % 100000)::text, 'order.' || n % 10, json_build_object('number', n, 'text', repeat('x', 50)),
-			kind, case when kind = 'PUBLISHED' then t + interval '2 ms' end,
+			kind, case kind when 'PENDING' then 'relay' when 'FAILED' then 'time' when 'DEAD' then 'operator' else 'nothing' end,
+			case when kind in ('PUBLISHED', 'DISCARDED') then t + interval '2 ms' end, case when kind = 'PUBLISHED' then t + interval '2 ms' end,
 			case when kind in ('FAILED', 'DEAD') then 'no queue is bound to exchange "outbox" with routing key "order.' || n % 3 || '"' end,
 			case when kind in ('FAILED', 'DEAD') then jsonb_build_array(jsonb_build_object('n', 1, 'at', t, 'outcome', 'returned')) end,
 			case when n % 100000 = 1 then 'key ' || n end

@@ -104,7 +104,7 @@ func TestChangesAfterPreview(t *testing.T) {
 	b.get("change?action=discard&status=DEAD")
 	b.want(200, "Discard 3 events?", "Exactly these events")
 	p.exec("select outbox.redeliver(array[$1::uuid], 'queue bound')", ids[0])
-	p.exec("update outbox.events set status = 'DEAD', available_at = 'infinity' where id = $1", ids[3])
+	p.exec("update outbox.events set status = 'DEAD' where id = $1", ids[3])
 	b.confirm("reason", "cancelled")
 	b.want(200, "2 events discarded", "1 event was not changed, because the status has changed")
 

@@ -51,8 +51,8 @@ func (s *server) event(r *http.Request) (any, error) {
 	}
 	data := &eventData{
 		Detail: d, Steps: newSteps(d), HeadersText: indentJSON(d.Headers), MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
-		CanRedeliver: slices.Contains([]event.Status{event.Published, event.Failed, event.Dead}, d.Status) ||
-			d.Status == event.Pending && d.AvailableAt == nil && d.WaitsFor == nil,
+		CanRedeliver: !d.IsHeld() && (slices.Contains([]event.Status{event.Published, event.Failed, event.Dead}, d.Status) ||
+			d.Status == event.Pending && d.AvailableAt == nil),
 		CanDiscard: slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
 	}
 	data.PayloadText, data.IsPayloadCut = formatPayload(&d.Payload)

@@ -72,9 +72,10 @@ func (p *testPage) exec(statement string, args ...any) {
 func (p *testPage) insert(n int, status, lastError string) (ids []string) {
 	p.t.Helper()
 	rows, err := p.db.Query(p.t.Context(), `insert into outbox.events
-			(aggregate_type, aggregate_id, event_type, payload, status, available_at, last_error, published_at, timeline)
+			(aggregate_type, aggregate_id, event_type, payload, status, waits_for, finished_at, available_at, last_error, published_at, timeline)
 		select 'order', n::text, 'order.placed', '{"total": 99}', $2::text,
-			case $2::text when 'DEAD' then 'infinity' else now() + interval '1 hour' end,
+			case $2::text when 'PENDING' then 'relay' when 'FAILED' then 'time' when 'DEAD' then 'operator' else 'nothing' end,
+			case when $2::text in ('PUBLISHED', 'DISCARDED') then now() end, now() + interval '1 hour',
 			nullif($3::text, ''), case $2::text when 'PUBLISHED' then now() end,
 			case when $3::text <> '' then jsonb_build_array(jsonb_build_object(
 				'n', 1, 'at', now(), 'outcome', 'returned', 'attempt', 1, 'code', 312, 'text', $3::text)) end

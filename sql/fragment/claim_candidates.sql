@@ -1,41 +1,35 @@
-{{- /* The common part of the statements that claim events. Before it, a statement selects and locks the rows that it may claim, as
-       "candidates" (tid, id, sequence, ordering_key, position, bytes). This part claims as many of them as @max_bytes allows, in the order
-       of position and sequence, and returns them as "claimed".
-
-       An event with an ordering key is not claimed while an earlier event with the same key is unfinished. Instead it becomes "held": its
-       available_at is set to infinity, so that claims do not find it again until release.sql makes it due. But if all these earlier events
-       are part of the same claim, the event is claimed with them, and the relay publishes them one after another. A claim contains at most
-       50 events of one key, so that a slow key can't fill the relay's window of events in flight. */ -}}
+{{- /* The common part of the statements that claim events. Before it, a statement selects and locks rows as "candidates", with the columns
+       of candidate_columns.sql, in the order in which it wants them. This part changes as many of them as @max_bytes allows, but at least
+       one, and returns them as "changed". Each is either claimed, or has to wait; then must_wait_for says for what:
+         time   the producer has set available_at, and that time has not come
+         key    an earlier event with the same ordering key is unfinished, and is not part of this claim
+       age is the number of seconds since the event could first be sent. It is negative for an event that has to wait for its time. */ -}}
 within_limit as materialized (
-  select tid, id, sequence, ordering_key
-  from (select *, row_number() over w as n, sum(bytes) over w as total
-        from candidates window w as (order by position, sequence rows unbounded preceding)) running_total
-  where total <= @max_bytes or n = 1 -- the first event is claimed even if it is larger
-), decided as materialized (
-  select tid, sequence, ordering_key,
-         case when ordering_key <> '' then (
-           select count(*) < 50 and coalesce(bool_and(id in (select id from within_limit)), true)
-           from (select earlier.id from only {{.schema}}.events earlier
-                 where earlier.ordering_key = candidate.ordering_key and earlier.sequence < candidate.sequence and earlier.ordering_key <> ''
-                   and {{template "is_unfinished.sql" .}}
-                 order by earlier.sequence
-                 limit 50) unfinished)
-         else true end as is_next
-  from within_limit candidate
-), held as (
+  select tid, id, ordering_key, available_at > greatest(created_at, clock_timestamp()) as is_early
+  from (select *, row_number() over w as n, sum(bytes) over w as total from candidates window w as (rows unbounded preceding)) running_total
+  where total <= @max_bytes or n = 1
+), changed as (
   update only {{.schema}}.events e
-  set available_at = 'infinity', held_at = coalesce(held_at, clock_timestamp()), created_at = {{template "before_now.sql" "created_at"}},
-      due_at = coalesce(due_at, case when available_at > created_at and timeline is null and held_at is null then available_at end)
-  where ctid = any (array(select tid from decided where not is_next))
-  returning ordering_key, sequence
-), claimed as (
-  update only {{.schema}}.events e
-  set status = 'PUBLISHING', claim_id = @claim_id, attempts = attempts + 1,
-      claim_expires_at = clock_timestamp() + pg_catalog.make_interval(secs => @lease),
-      -- These two change only for due events. due_at keeps when the event could first be sent. If the relay dies, the event is due again at
-      -- available_at.
-      due_at = coalesce(due_at, case when available_at > created_at and timeline is null and held_at is null then available_at end),
-      available_at = case when available_at > created_at then clock_timestamp() + pg_catalog.make_interval(secs => @lease) else available_at end
-  where ctid = any (array(select tid from decided where is_next))
-  returning {{template "event_columns.sql" .}}
+  set status = case when must_wait_for is null then 'PUBLISHING' else status end,
+      attempts = attempts + (must_wait_for is null)::int,
+      claim_id = case when must_wait_for is null then @claim_id::uuid end,
+      claim_expires_at = case when must_wait_for is null then clock_timestamp() + @lease::interval end,
+      waits_for = coalesce(must_wait_for, waits_for),
+      waits_on = case must_wait_for when 'key' then e.ordering_key else waits_on end,
+      held_at = coalesce(held_at, case must_wait_for when 'key' then now() end),
+      due_at = case must_wait_for when 'time' then available_at else due_at end,
+      ordered_from = case when must_wait_for = 'time' and available_at > clock_timestamp() + interval '{{.clock_tolerance}}' or ordered_from > available_at
+                          then available_at else ordered_from end
+  from (select tid,
+               case when is_early then 'time'
+                    when ordering_key <> '' and id = any ((select {{.schema}}.must_wait(array_agg(id), array_agg(ordering_key::text))
+                                                           from within_limit where ordering_key <> '' and not is_early)::uuid[]) then 'key'
+               end as must_wait_for
+        from within_limit offset 0) decided
+  where e.ctid = decided.tid
+  returning must_wait_for, id, sequence, created_at,
+            date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
+            attempts, redeliveries, nacked, held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,
+            aggregate_type, aggregate_id, event_type, routing_key, exchange, redeliver_to_queue, content_type,
+            case when must_wait_for is null then headers end as headers, case when must_wait_for is null then payload end as payload
 )

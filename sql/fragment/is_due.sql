@@ -1,5 +1,3 @@
-{{- /* Whether an event in the events_due index is due. The argument is the lookback: how many seconds back to search. Events that were
-       due earlier are no longer waiting. Without this limit, the search would also read the index entries of PUBLISHED events, which
-       vacuum can't remove while an old transaction is open. */ -}}
-published_at is null and available_at > created_at and available_at <= now()
-    and available_at > now() - pg_catalog.make_interval(secs => {{.}})
+{{- /* Whether an event in the index events_due is due. The search begins at @due_from and @due_sequence. Earlier entries are left over from
+       events that no longer wait, because vacuum can't remove them while an old snapshot is open. */ -}}
+waits_for in ('time', 'destination') and (available_at, sequence) >= (@due_from::timestamptz, @due_sequence::bigint) and available_at <= now()

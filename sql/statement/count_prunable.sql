@@ -1,5 +1,5 @@
 -- Returns how many events pruning would delete, and when the oldest of them was published or discarded.
 --   @retention   how long events are kept, in seconds
-select count(*), min(coalesce(published_at, (timeline->-1->>'at')::timestamptz))
+select count(*) as count, min(finished_at) as oldest
 from only {{.schema}}.events
-where {{template "is_prunable.sql" "@retention::float8"}}
+where finished_at < now() - pg_catalog.make_interval(secs => @retention::float8)

@@ -1,49 +1,43 @@
 -- Counts events by status.
---   @max_counted   maximum number of events to count in each of three groups: new, due now or later, never due. If a group has more, the rest
---                  is estimated from PostgreSQL's statistics, and added to the most frequent status.
--- Each row of the result has these columns:
---   1. the status
---   2. the number of events
---   3. the age in seconds of the oldest event that is due, or that RabbitMQ did not accept; null if there is none
---   4. whether the number of PUBLISHED events is an estimate, because the table is large; false for other statuses, although a large number of
---      them can be an estimate, too
--- Events that are not PUBLISHED are counted in the indexes events_fresh and events_due, which contain no others.
+--   @max_counted   maximum number of events to count in each of five parts: new, due now or later, held, DEAD, DISCARDED. If a part has more,
+--                  the rest of its index is estimated from PostgreSQL's statistics, and added to the part's most frequent status.
+-- Returns one row for each status:
+--   status
+--   events         the number of events
+--   oldest_age     seconds since the oldest event could first be sent, or if it is FAILED, since its retry is due; null if there is none
+--   is_estimated   whether the number of PUBLISHED events is an estimate, because the table is large; false for other statuses
 with counted as materialized (
-  select index_name, part, status, count(*) as n,
-         min(since) filter (where since <= now() and status not in ('DEAD', 'DISCARDED')) as oldest
+  select index_name, waits_for, status, count(*) as n, sum(count(*)) over (partition by part) >= @max_counted::bigint as has_more,
+         min(since) filter (where since <= statement_timestamp()) as oldest
   from (
-    (select {{.fresh_literal}} as index_name, 'new' as part, status, created_at as since
-     from only {{.schema}}.events
-     where published_at is null and available_at <= created_at
-     order by sequence limit @max_counted::bigint)
+    (select {{.new_literal}} as index_name, 'new' as part, waits_for, status, created_at, available_at, due_at
+     from only {{.schema}}.events where waits_for = 'relay' order by sequence limit @max_counted)
     union all
-    (select {{.due_literal}}, 'due', status,
-            case when status = 'PENDING' and last_error is not null -- RabbitMQ did not accept this event
-                 then coalesce(due_at, created_at) else available_at end
-     from only {{.schema}}.events
-     where published_at is null and available_at > created_at and available_at < 'infinity'
-     order by available_at limit @max_counted::bigint)
+    (select {{.due_literal}}, 'due', waits_for, status, created_at, available_at, due_at
+     from only {{.schema}}.events where waits_for in ('time', 'destination') order by available_at limit @max_counted)
     union all
-    (select {{.due_literal}}, 'never due', status, available_at
-     from only {{.schema}}.events
-     where published_at is null and available_at > created_at and available_at >= 'infinity' -- with "=" PostgreSQL would ignore the order
-     order by available_at desc limit @max_counted::bigint) -- usually those that were inserted last
+    select {{.parked_literal}}, part, e.*
+    from unnest(array['key', 'operator', 'nothing']) as part
+    cross join lateral (
+      select waits_for, status, created_at, available_at, due_at from only {{.schema}}.events
+      where waits_for = part and waits_for not in ('relay', 'time') and published_at is null
+      order by waits_on, sequence limit @max_counted) e
   ) unpublished
-  group by index_name, part, status
+  cross join lateral (select case when status in ('PENDING', 'PUBLISHING') then coalesce(due_at, created_at)
+                                  when status = 'FAILED' then available_at end as since) waiting
+  group by index_name, part, waits_for, status
 ), uncounted as materialized (
-  select (select status from counted where counted.index_name = total.index_name order by counted.n desc limit 1) as status,
-         greatest(c.reltuples::bigint - total.n, 0) as n
-  from (select index_name, sum(n)::bigint as n, max(part_n) as largest_part
-        from (select index_name, n, sum(n) over (partition by index_name, part) as part_n from counted) parts
-        group by index_name) total
-  join pg_class c on c.oid = to_regclass(total.index_name)
-  where total.largest_part >= @max_counted::bigint
+  select largest.status, greatest(c.reltuples::bigint - (
+           select sum(n) from counted
+           where index_name = largest.index_name or largest.index_name = {{.parked_literal}} and waits_for = 'destination'), 0) as n
+  from (select distinct on (index_name) index_name, status from counted where has_more order by index_name, n desc) largest
+  join pg_class c on c.oid = to_regclass(largest.index_name)
 ), by_status as materialized (
   select status, sum(n)::bigint as n, min(oldest) as oldest
   from (select status, n, oldest from counted union all select status, n, null from uncounted) unpublished
   group by status
 )
-select status::text, n, extract(epoch from clock_timestamp() - oldest)::float8, false
+select status::text, n as events, extract(epoch from clock_timestamp() - oldest)::float8 as oldest_age, false as is_estimated
 from by_status
 union all
 select 'PUBLISHED',

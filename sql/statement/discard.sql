@@ -3,11 +3,8 @@
 --   @reason      why, for the audit table and the timeline
 --   @os_user     the user on the client's machine, or null
 --   @statuses    discard only events that still have one of these statuses; null: discard events with any status
--- Returns one row for each event:
---   1. its id
---   2. whether it was discarded
---   3. if it was not discarded: why not; otherwise empty
-select event_id, done, coalesce(remark, '')
+-- Returns one row for each event (admin.ChangeResult).
+select event_id as id, done as changed, coalesce(remark, '') as error
 from {{.schema}}.discard(
   array(select a.id from unnest(@event_ids::text[]::uuid[]) with ordinality as a (id, position)
         where @statuses::text[] is null or exists (select from only {{.schema}}.events e where e.id = a.id and e.status = any (@statuses))

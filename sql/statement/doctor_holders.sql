@@ -1,14 +1,9 @@
 -- Finds everything that keeps vacuum from removing dead rows: open and prepared transactions, replication slots, and standbys. The oldest
--- is first. Each row of the result has these columns:
---   1. the kind, such as session
---   2. the name; for a session its pid
---   3. the database user; for a replication slot, whether it is in use
---   4. the number of transactions that have begun since
---   5. the age in seconds; null if it is not known
---   6. a description, such as the state and the query of a session
-select 'session', pid::text, coalesce(usename::text, '?'), greatest(age(backend_xid), age(backend_xmin)),
-       extract(epoch from clock_timestamp() - xact_start)::float8,
-       coalesce(state, '?') || ': ' || left(regexp_replace(coalesce(query, '?'), '\s+', ' ', 'g'), 120)
+-- is first. There is one row for each (doctor.vacuumBlocker).
+select 'session' as kind, pid::text as name, coalesce(usename::text, '?') as role_or_state,
+       greatest(age(backend_xid), age(backend_xmin)) as later_transactions,
+       extract(epoch from clock_timestamp() - xact_start)::float8 as age_seconds,
+       coalesce(state, '?') || ': ' || left(regexp_replace(coalesce(query, '?'), '\s+', ' ', 'g'), 120) as activity
 from pg_stat_activity
 where datname = current_database() and pid <> pg_backend_pid() and (backend_xid is not null or backend_xmin is not null)
   and backend_type = 'client backend'
@@ -27,4 +22,4 @@ select 'prepared transaction', gid, owner::text, age(transaction), extract(epoch
        'waits for COMMIT PREPARED or ROLLBACK PREPARED'
 from pg_prepared_xacts
 where database = current_database()
-order by 5 desc nulls last, 4 desc
+order by age_seconds desc nulls last, later_transactions desc

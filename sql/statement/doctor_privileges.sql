@@ -5,13 +5,9 @@
 --   @privileges   such as select
 --   @kinds        the kind of the object, such as table
 --   @objects      the name of the object
--- Returns one row for each privilege:
---   1. the name of the current role
---   2. the role of grants.sql that needs the privilege
---   3. the privilege as text, such as: select on table events
---   4. whether the current role has the privilege
-select current_user::text, g.role, concat_ws(' ', g.privilege, 'on', g.kind, g.object),
-       {{template "has_privilege.sql" "current_user"}}
+-- Returns one row for each privilege (doctor.privilege).
+select current_user::text as user_name, g.role, concat_ws(' ', g.privilege, 'on', g.kind, g.object) as name,
+       {{template "has_privilege.sql" "current_user"}} as granted
 from unnest(@roles::text[], @privileges::text[], @kinds::text[], @objects::text[]) as g (role, privilege, kind, object)
 join pg_namespace n on n.nspname = @schema::text
 left join pg_class c on c.relnamespace = n.oid and c.relname = g.object

@@ -5,15 +5,14 @@
 --   @max_attempts   attempts after which an event is DEAD
 -- Returns the id, event_type, aggregate_id, attempts and new status of each event.
 with expired as materialized (
-  select e.ctid as tid
+  select e.ctid as tid, attempts >= @max_attempts and lease_expiries > 0 as is_dead
   from unnest(@event_ids::uuid[]) as o (id)
   join only {{.schema}}.events e on {{template "has_id.sql" "o.id"}} and e.status = 'PUBLISHING' and coalesce(e.claim_expires_at, '-infinity') <= now()
   for update of e skip locked
 )
 update only {{.schema}}.events e
-set status = case when attempts >= @max_attempts and lease_expiries > 0 then 'DEAD' else 'FAILED' end,
-    available_at = case when attempts >= @max_attempts and lease_expiries > 0 then 'infinity' else clock_timestamp() end,
-    created_at = {{template "before_now.sql" "created_at"}},
+set status = case when is_dead then 'DEAD' else 'FAILED' end,
+    waits_for = case when is_dead then 'operator' else 'time' end, waits_on = null, available_at = clock_timestamp(),
     lease_expiries = lease_expiries + 1, claim_id = null, claim_expires_at = null,
     timeline = {{.schema}}.extend_timeline(timeline, jsonb_build_object(
       'at', clock_timestamp(), 'attempt', attempts, 'claim_id', claim_id, 'outcome', 'lease_expired',

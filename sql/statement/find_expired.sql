@@ -1,20 +1,14 @@
--- Returns the ids of claimed events whose lease has expired, because their relay died or was stopped.
---   @end            the search for new events ends below this sequence number, because no event above it was claimed
---   @max_events     maximum number of new events, and also of due events
---   @start          the lowest sequence number to search. All new events below it are PUBLISHED.
---   @due_lookback   how many seconds back to search for due events. Events that were due earlier are no longer waiting.
---   @skip_ids       events to leave out
-(select id from only {{.schema}}.events
- where published_at is null and available_at <= created_at
-   and sequence >= @start and sequence < @end
-   and status = 'PUBLISHING' and coalesce(claim_expires_at, '-infinity') <= now()
-   and id <> all (@skip_ids::uuid[])
- order by sequence
- limit @max_events)
-union all
-(select id from only {{.schema}}.events
- where {{template "is_due.sql" "@due_lookback"}}
-   and status = 'PUBLISHING' and coalesce(claim_expires_at, '-infinity') <= now()
-   and id <> all (@skip_ids::uuid[])
- order by available_at
- limit @max_events)
+-- Returns the ids of claimed events whose lease has expired, because their relay died or was stopped. A claimed event stays in the index in
+-- which it has waited. Claims take events from the front of an index, so the search does not read a whole backlog.
+--   @oldest, @end              the range of sequence numbers in which new events may be claimed
+--   @due_from, @due_sequence   where to begin the search among due events
+--   @max_searched              maximum number of due events to search
+--   @max_events                maximum number of events to return
+--   @skip_ids                  events to leave out
+select id
+from ((select id, status, claim_expires_at from only {{.schema}}.events where waits_for = 'relay' and sequence >= @oldest and sequence < @end)
+      union all
+      (select id, status, claim_expires_at from only {{.schema}}.events where {{template "is_due.sql"}}
+       order by available_at, sequence limit @max_searched)) waiting
+where status = 'PUBLISHING' and coalesce(claim_expires_at, '-infinity') <= now() and id <> all (@skip_ids::uuid[])
+limit @max_events

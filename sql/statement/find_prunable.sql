@@ -1,5 +1,8 @@
--- Returns the physical position (ctid) and the id of each event that prune.sql would delete. The parameters are those of prune.sql:
---   @first_tid, @end_tid, @retention
-select ctid::text, id from only {{.schema}}.events
-where ctid >= @first_tid::tid and ctid < @end_tid::tid
-  and {{template "is_prunable.sql" "@retention"}}
+-- Returns id, finished_at and sequence of the events that were finished longer ago than the retention, the oldest first.
+--   @retention                     how long events are kept
+--   @after_time, @after_sequence   finished_at and sequence of the last event that an earlier call has returned
+--   @max_events                    maximum number of events
+select id, finished_at, sequence from only {{.schema}}.events
+where (finished_at, sequence) > (@after_time::timestamptz, @after_sequence::bigint) and finished_at < now() - @retention::interval
+order by finished_at, sequence
+limit @max_events

@@ -2,17 +2,11 @@
 --   @max_keys      maximum number of ordering keys to search (fragment/held_keys.sql)
 --   @max_counted   maximum number of waiting events to count for each key
 --   @max_listed    maximum number of keys to return
--- Returns one row for each key:
---   1. the ordering key
---   2. the id of the event that it waits for
---   3. the status of this event
---   4. when this event could first be sent
---   5. the time since then in seconds
---   6. its last error, or null
---   7. the number of events that wait for it
+-- Returns one row for each key (admin.HeldKey).
 with recursive {{template "held_keys.sql" .}}
-select first.ordering_key, first.id, first.status, coalesce(first.due_at, first.created_at),
-       extract(epoch from clock_timestamp() - coalesce(first.due_at, first.created_at))::float8, first.last_error,
-       (select count(*) from (select from only {{.schema}}.events later where {{template "waits.sql"}} limit @max_counted) waiting)
-from held_keys first
-limit @max_listed
+select first.ordering_key, first.id as event_id, first.status, coalesce(e.due_at, e.created_at) as since,
+       extract(epoch from clock_timestamp() - coalesce(e.due_at, e.created_at))::float8 as age, e.last_error,
+       {{template "count_waiting.sql" .}} as waiting_events
+from (select * from held_keys limit @max_listed) first
+join only {{.schema}}.events e on {{template "has_id.sql" "first.id"}}
+order by first.ordering_key

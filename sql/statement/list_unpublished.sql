@@ -1,5 +1,6 @@
--- Returns a page of the list of events that are not PUBLISHED, in the order of their sequence numbers. It uses the indexes events_fresh and
--- events_due, which contain only such events.
+-- Returns a page of the list of events that are not PUBLISHED, in the order of their sequence numbers. It reads only those parts of the
+-- indexes that can contain one of @statuses. For new, DEAD and DISCARDED events it stops when the page is full; the others have to be
+-- sorted. The statement must not be prepared, because the plan depends on @newest_first.
 --   @newest_first     whether the newest event comes first
 --   @after_sequence   the last sequence number of the previous page; null for the first page
 --   @max_events       the size of the page
@@ -7,22 +8,34 @@
 select {{template "summary_columns.sql" .}}
 from (
   (select * from only {{.schema}}.events e
-   where {{template "listed_fresh.sql" .}}
-    and @newest_first::boolean and (@after_sequence::bigint is null or e.sequence < @after_sequence)
-    and {{template "filter.sql" .}}
-   order by e.sequence desc limit @max_events)
+   where e.waits_for = 'relay' and @statuses::text[] && '{PENDING,PUBLISHING}'
+     and {{template "page_by_sequence.sql" .}}
+   order by case when @newest_first then e.sequence end desc, e.sequence
+   limit @max_events)
   union all
   (select * from only {{.schema}}.events e
-   where {{template "listed_fresh.sql" .}}
-    and not @newest_first::boolean and (@after_sequence::bigint is null or e.sequence > @after_sequence)
-    and {{template "filter.sql" .}}
-   order by e.sequence limit @max_events)
+   where e.waits_for in ('time', 'destination') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+     and {{template "page_by_sequence.sql" .}}
+   order by case when @newest_first then e.sequence end desc, e.sequence
+   limit @max_events)
   union all
   (select * from only {{.schema}}.events e
-   where {{template "listed_due.sql" .}}
-    and (@after_sequence::bigint is null or case when @newest_first then e.sequence < @after_sequence else e.sequence > @after_sequence end)
-    and {{template "filter.sql" .}}
-   order by case when @newest_first then -e.sequence else e.sequence end limit @max_events)
+   where e.waits_for = 'key' and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
+     and {{template "page_by_sequence.sql" .}}
+   order by case when @newest_first then e.sequence end desc, e.sequence
+   limit @max_events)
+  union all
+  (select * from only {{.schema}}.events e
+   where e.waits_for = 'operator' and e.waits_on is null and e.published_at is null and @statuses::text[] && '{DEAD}'
+     and {{template "page_by_sequence.sql" .}}
+   order by case when @newest_first then e.waits_on end desc, e.waits_on, case when @newest_first then e.sequence end desc, e.sequence
+   limit @max_events)
+  union all
+  (select * from only {{.schema}}.events e
+   where e.waits_for = 'nothing' and e.waits_on is null and e.published_at is null and @statuses::text[] && '{DISCARDED}'
+     and {{template "page_by_sequence.sql" .}}
+   order by case when @newest_first then e.waits_on end desc, e.waits_on, case when @newest_first then e.sequence end desc, e.sequence
+   limit @max_events)
 ) e
-order by case when @newest_first then -e.sequence else e.sequence end
+order by case when @newest_first then e.sequence end desc, e.sequence
 limit @max_events

@@ -6,6 +6,7 @@
 --   @claim_ids       the claims that the events belong to
 --   @statuses        the new status: PUBLISHED, FAILED, PENDING or DEAD
 --   @delays          seconds until an event that is FAILED or PENDING is due again
+--   @destinations    the destination that a PENDING event waits for, or empty
 --   @uncounted       1: the attempt does not count, so it is subtracted from the attempts; 0: it counts
 --   @errors          the new last_error; null: keep the old one
 --   @outcomes        what happened, for the timeline, such as returned; null: no new entry
@@ -16,16 +17,19 @@
 -- Returns the ids of the marked events.
 update only {{.schema}}.events e
 set status = o.status,
-    published_at = case when o.status = 'PUBLISHED' then clock_timestamp() end,
-    available_at = case o.status when 'PUBLISHED' then e.available_at
-                                 when 'DEAD' then 'infinity'
-                                 else clock_timestamp() + pg_catalog.make_interval(secs => o.delay) end,
-    created_at = {{template "before_now.sql" "e.created_at"}},
+    waits_for = case when o.status = 'PUBLISHED' then 'nothing' when o.status = 'DEAD' then 'operator'
+                     when o.destination <> '' then 'destination' else 'time' end,
+    waits_on = nullif(o.destination, ''),
+    published_at = case when o.status = 'PUBLISHED' then now() end,
+    finished_at = case when o.status = 'PUBLISHED' then now() end,
+    available_at = case when o.status in ('PUBLISHED', 'DEAD') then e.available_at
+                        else clock_timestamp() + pg_catalog.make_interval(secs => o.delay) end,
+    nacked = e.nacked or o.outcome is not distinct from 'nacked',
     attempts = e.attempts - o.uncounted,
     claim_id = case when o.status = 'PUBLISHED' then e.claim_id end,
     claim_expires_at = null,
     redeliver_to_queue = case when o.status <> 'PUBLISHED' then e.redeliver_to_queue end,
-    claimed_at = clock_timestamp() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake,
+    claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake,
     last_error = coalesce(o.error, e.last_error),
     timeline = case when o.outcome is null then e.timeline
                     else {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
@@ -33,8 +37,10 @@ set status = o.status,
                       'outcome', o.outcome, 'code', o.code, 'text', left(o.error, 500),
                       'until', case o.status when 'FAILED' then clock_timestamp() + pg_catalog.make_interval(secs => o.delay) end)) end
 from unnest(@event_ids::uuid[], @claim_ids::uuid[], @statuses::text[], @delays::float8[], @uncounted::int[], @errors::text[], @outcomes::text[],
-            @codes::int[], @since_claims::float8[], @wakes::text[])
-     as o (id, claim_id, status, delay, uncounted, error, outcome, code, since_claim, wake)
+            @codes::int[], @since_claims::float8[], @wakes::text[], @destinations::text[])
+     as o (id, claim_id, status, delay, uncounted, error, outcome, code, since_claim, wake, destination)
 where {{template "has_id.sql" "o.id"}} and e.claim_id = o.claim_id
   and (e.status = 'PUBLISHING' or e.status = 'PUBLISHED' and o.status = 'PUBLISHED')
+  -- The transaction needs its id before it reads the clock (docs/design.md, "The frontier").
+  and pg_current_xact_id() is not null
 returning e.id

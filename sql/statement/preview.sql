@@ -1,18 +1,13 @@
 -- Counts the events that the commands redeliver and discard would change, in groups of the same type and status.
---   @unpublished_only   true: search only the indexes events_fresh and events_due, because no PUBLISHED event can match the filter
+--   @unpublished_only   true: search only the indexes of unpublished events, because no PUBLISHED event can match the filter
 --   @event_ids          the events to count; null: all that match the filter
 --   @max_groups         maximum number of groups
 --   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   the filter (fragment/filter.sql)
 --   @lowest_id, @highest_id   the range of ids that can match the filter
--- Returns one row for each group:
---   1. the type of the events
---   2. their status
---   3. the number of events
---   4. when the oldest of them was created
---   5. when the newest of them was created
---   6. to 8. the number of all events, and when the oldest and the newest of all were created, also if there are more groups than @max_groups
-select e.event_type, e.status, count(*), min(e.created_at), max(e.created_at),
-       (sum(count(*)) over ())::int8, min(min(e.created_at)) over (), max(max(e.created_at)) over ()
+-- Returns one row for each group (admin.PreviewGroup). The columns total_* are about all events, also if there are more groups.
+select e.event_type as type, e.status, count(*) as count, min(e.created_at) as oldest, max(e.created_at) as newest,
+       (sum(count(*)) over ())::int8 as total_count,
+       min(min(e.created_at)) over () as total_oldest, max(max(e.created_at)) over () as total_newest
 from (
   (select * from only {{.schema}}.events e
    where not @unpublished_only::boolean and @event_ids::text[] is null and e.id between @lowest_id::uuid and @highest_id::uuid
@@ -20,9 +15,22 @@ from (
   union all
   (select * from only {{.schema}}.events e where e.id = any (@event_ids::text[]::uuid[]))
   union all
-  (select * from only {{.schema}}.events e where @unpublished_only::boolean and {{template "listed_fresh.sql" .}} and {{template "filter.sql" .}})
-  union all
-  (select * from only {{.schema}}.events e where @unpublished_only::boolean and {{template "listed_due.sql" .}} and {{template "filter.sql" .}})
+  select * from (
+    select * from only {{.schema}}.events e
+    where e.waits_for = 'relay' and @statuses::text[] && '{PENDING,PUBLISHING}'
+    union all
+    select * from only {{.schema}}.events e
+    where e.waits_for in ('time', 'destination') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+    union all
+    select * from only {{.schema}}.events e
+    where e.waits_for = 'key' and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
+    union all
+    select * from only {{.schema}}.events e
+    where e.waits_for = 'operator' and e.waits_on is null and e.published_at is null and @statuses::text[] && '{DEAD}'
+    union all
+    select * from only {{.schema}}.events e
+    where e.waits_for = 'nothing' and e.waits_on is null and e.published_at is null and @statuses::text[] && '{DISCARDED}'
+  ) e where @unpublished_only::boolean and {{template "filter.sql" .}}
 ) e
 group by 1, 2
 order by 3 desc, 1, 2

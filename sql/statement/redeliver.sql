@@ -5,11 +5,8 @@
 --   @os_user     the user on the client's machine, or null
 --   @queue       the only queue that gets the events; null: all queues that are bound for them
 --   @statuses    redeliver only events that still have one of these statuses; null: redeliver events with any status
--- Returns one row for each event:
---   1. its id
---   2. whether it will be sent again
---   3. if it will not be sent again: why not; otherwise empty
-select event_id, done, coalesce(remark, '')
+-- Returns one row for each event (admin.ChangeResult).
+select event_id as id, done as changed, coalesce(remark, '') as error
 from {{.schema}}.redeliver(
   array(select a.id from unnest(@event_ids::text[]::uuid[]) with ordinality as a (id, position)
         where @statuses::text[] is null or exists (select from only {{.schema}}.events e where e.id = a.id and e.status = any (@statuses))

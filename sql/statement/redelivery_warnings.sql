@@ -3,15 +3,7 @@
 --   @event_ids    the events
 --   @max_later    maximum number of later events to compare them with
 -- An event is out of order if a later event of the same aggregate is already PUBLISHED. It may be handled twice if it was sent before the
--- oldest row of the inbox table was written. Returns one row:
---   1. the number of later events that were compared
---   2. the number of events that would be out of order
---   3. the id of one of them, or null
---   4. the number of events that may be handled twice
---   5. the id of one of them, or null
---   6. the time of the oldest row of the inbox table; null if the table is empty
---   7. the number of events that were redelivered to only one queue, and could not be sent
---   8. one of these queues, or null
+-- oldest row of the inbox table was written. Returns one row (admin.redeliveryRisks).
 with given as materialized (
   select e.id, e.sequence, e.aggregate_type, e.aggregate_id, coalesce(e.published_at, e.created_at) as handled_at,
          e.published_at is not null or e.last_error is not null as sent,
@@ -35,7 +27,8 @@ with given as materialized (
 ), forgotten as (
   select g.id from given g, inbox i where g.sent and g.handled_at < i.oldest
 )
-select (select count(*) from later),
-       (select count(*) from overtaken), (select min(id::text) from overtaken),
-       (select count(*) from forgotten), (select min(id::text) from forgotten), (select oldest from inbox),
-       (select count(queue) from given), (select min(queue) from given)
+select (select count(*) from later) as later_events_read,
+       (select count(*) from overtaken) as overtaken_count, (select min(id::text) from overtaken) as overtaken_id,
+       (select count(*) from forgotten) as forgotten_count, (select min(id::text) from forgotten) as forgotten_id,
+       (select oldest from inbox) as oldest_inbox_row_at,
+       (select count(queue) from given) as single_queue_count, (select min(queue) from given) as example_queue

@@ -2,15 +2,14 @@
 -- to mark them or to take them over, and waiting for its locks could cause a deadlock.
 --   @event_ids   the events
 --   @claim_ids   for each event: the claim that it belongs to
---   @lease       seconds until the claims expire
-with held as materialized (
+--   @lease       time until the claims expire
+with renewed as materialized (
   select e.ctid as tid
   from unnest(@event_ids::uuid[], @claim_ids::uuid[]) as h (id, claim_id)
   join only {{.schema}}.events e on {{template "has_id.sql" "h.id"}} and e.claim_id = h.claim_id and e.status = 'PUBLISHING'
   for update of e skip locked
 )
 update only {{.schema}}.events e
-set claim_expires_at = clock_timestamp() + pg_catalog.make_interval(secs => @lease),
-    available_at = case when available_at > created_at then clock_timestamp() + pg_catalog.make_interval(secs => @lease) else available_at end
-from held
-where e.ctid = held.tid
+set claim_expires_at = clock_timestamp() + @lease::interval
+from renewed
+where e.ctid = renewed.tid

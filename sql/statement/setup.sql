@@ -5,22 +5,7 @@
 --   @privileges   such as select
 --   @kinds        the kind of the object, such as table
 --   @objects      the name of the object
--- Returns one row for each role, or no row if the schema does not exist. These columns are about the role:
---   1. its name
---   2. the privileges that it lacks
---   3. the tables of which row level security hides all rows from it
---   4. the tables of which row level security may hide some rows from it
---   5. the maximum number of its connections; null if there is no limit
--- These columns are about the database, and are the same in each row:
---   6. whether the events table exists
---   7. whether the rows of this table are in partitions or, with TimescaleDB, in chunks
---   8. whether the server is read-only
---   9. the cache size of the sequence
---   10. whether the events_doorbell trigger fires; null if it does not exist
---   11. the definition of this trigger, and the default of the rang column
---   12. the roles and databases for which session_replication_role disables triggers; null if there are none
---   13. how full PostgreSQL's notification queue is, from 0 to 1
---   14. the session with the oldest transaction; null if the queue is at most a tenth full
+-- Returns one row for each role (doctor.setupRow), or no row if the schema does not exist.
 with outbox as materialized (
   select n.oid as schema, quote_ident(nspname) || '.' as prefix, pg_notification_queue_usage() as queue,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events') as events,
@@ -45,7 +30,7 @@ with outbox as materialized (
       and exists (select from unnest(polroles) as granted where granted = 0 or pg_has_role(r.oid, granted, 'usage'))) policies
   group by 1, 2
 )
-select r.rolname::text,
+select r.rolname::text as role,
        (select array_agg(format('%s on %s %s%I', privileges, kind, case when kind <> 'schema' then prefix end,
                                 case when kind <> 'schema' then object else @schema::text end))
         from (select g.kind, g.object, string_agg(g.privilege, ', ') as privileges
@@ -53,29 +38,29 @@ select r.rolname::text,
               join pg_namespace n on n.oid = schema
               left join pg_class c on c.relnamespace = n.oid and c.relname = g.object
               where not ({{template "has_privilege.sql" "r.oid"}})
-              group by 1, 2) missing),
-       (select array_agg(name) from secured where role = r.oid and hidden),
-       (select array_agg(name) from secured where role = r.oid and filtered and not hidden),
-       (select min(most) from (values (rolconnlimit), (datconnlimit)) as limits (most) where most >= 0 and not rolsuper),
-       events is not null,
+              group by 1, 2) missing) as missing_privileges,
+       (select array_agg(name) from secured where role = r.oid and hidden) as hidden_tables,
+       (select array_agg(name) from secured where role = r.oid and filtered and not hidden) as filtered_tables,
+       (select min(most) from (values (rolconnlimit), (datconnlimit)) as limits (most) where most >= 0 and not rolsuper) as connection_limit,
+       events is not null as table_exists,
        (select relkind = 'p' or exists (select from pg_inherits i join pg_class c on c.oid = inhrelid join pg_namespace n on n.oid = c.relnamespace
                                         where inhparent = events and nspname like '\_timescaledb\_%')
-        from pg_class where oid = events),
-       pg_is_in_recovery() or current_setting('transaction_read_only')::boolean,
-       (select seqcache from pg_sequence where seqrelid = sequence),
-       (select tgenabled in ('O', 'A') from pg_trigger where tgrelid = events and tgname = 'events_doorbell'),
+        from pg_class where oid = events) as partitioned,
+       pg_is_in_recovery() or current_setting('transaction_read_only')::boolean as read_only,
+       (select seqcache from pg_sequence where seqrelid = sequence) as sequence_cache,
+       (select tgenabled in ('O', 'A') from pg_trigger where tgrelid = events and tgname = 'events_doorbell') as trigger_enabled,
        (select replace(pg_get_triggerdef(t.oid) || '; default of rang: ' || coalesce(
                  (select pg_get_expr(adbin, adrelid)
                   from pg_attrdef d join pg_attribute a on a.attrelid = d.adrelid and a.attnum = d.adnum
                   where d.adrelid = events and attname = 'rang'), 'none'), '"', '') -- without the quotes that quote_all_identifiers adds
-        from pg_trigger t where tgrelid = events and tgname = 'events_doorbell'),
+        from pg_trigger t where tgrelid = events and tgname = 'events_doorbell') as trigger_definition,
        (select string_agg(coalesce('role ' || (select rolname from pg_roles where oid = nullif(setrole, 0)), 'this database'), ', ')
-        from pg_db_role_setting where setdatabase in (0, d.oid) and 'session_replication_role=replica' = any (setconfig)),
-       queue,
+        from pg_db_role_setting where setdatabase in (0, d.oid) and 'session_replication_role=replica' = any (setconfig)) as triggers_off_for,
+       queue as queue_usage,
        case when queue > 0.1 then
          (select format('pid %s (%s, database %s), open for %s', pid, coalesce(nullif(application_name, ''), usename), datname,
                         date_trunc('second', clock_timestamp() - xact_start))
           from pg_stat_activity where xact_start is not null and pid <> pg_backend_pid() and backend_type = 'client backend'
-          order by xact_start limit 1) end
+          order by xact_start limit 1) end as queue_blocker
 from outbox cross join role r join pg_database d on d.datname = current_database()
 order by 1

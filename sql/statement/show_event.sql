@@ -2,11 +2,14 @@
 --   @event_id           the event
 --   @max_payload_size   the payload is null if its text has more bytes
 select {{template "summary_columns.sql" .}},
-       e.exchange, e.routing_key, e.content_type, e.headers::text, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
-       extract(epoch from case when isfinite(e.available_at) then e.available_at end - clock_timestamp())::float8,
-       extract(epoch from e.claim_expires_at - clock_timestamp())::float8,
-       coalesce(e.timeline, '[]')::text, clock_timestamp(), pg_typeof(e.payload)::text,
-       octet_length(e.payload::text), case when octet_length(e.payload::text) <= @max_payload_size::int8 then e.payload end, e.rang,
-       e.due_at, e.claimed_at, e.first_published_at, e.wake, e.held_at
+       e.exchange, e.routing_key, e.content_type, e.headers, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
+       case when e.waits_for in ('relay', 'time', 'destination') and isfinite(e.available_at)
+            then extract(epoch from e.available_at - clock_timestamp())::float8 end as due_in,
+       extract(epoch from e.claim_expires_at - clock_timestamp())::float8 as lease_ends_in,
+       coalesce(e.timeline, '[]') as timeline, clock_timestamp() as now,
+       pg_typeof(e.payload)::text as payload_type, octet_length(e.payload::text) as payload_size,
+       case when octet_length(e.payload::text) <= @max_payload_size::int8 then e.payload end as payload_bytes,
+       e.rang as relay_notified, case when e.due_at < '9999-12-31' then e.due_at end as due_at,
+       e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at
 from only {{.schema}}.events e
 where e.id = @event_id::uuid

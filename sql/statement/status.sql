@@ -1,22 +1,15 @@
 -- Describes the events that wait.
 --   @max_keys      maximum number of ordering keys to search (fragment/held_keys.sql)
---   @max_counted   maximum number of events to search for those that are never due
--- Returns one row:
---   1. seconds until the next event is due; null if there is none
---   2. the version of the schema
---   3. the number of PENDING events that are never due, because their available_at is infinity; without those that wait for
---      an earlier event with the same ordering key
---   4. the number of ordering keys that wait for a DEAD event
---   5. the number of ordering keys that wait for a FAILED event
+--   @max_counted   maximum number of events to count that are never due
+-- Returns one row (admin.Status).
 with recursive {{template "held_keys.sql" .}}
-select (select extract(epoch from min(available_at) - clock_timestamp())::float8
+select (select extract(epoch from available_at - clock_timestamp())::float8
         from only {{.schema}}.events
-        where published_at is null and available_at > created_at and available_at < 'infinity' and status in ('PENDING', 'FAILED')),
-       (select version from {{.schema}}.schema_version),
+        where waits_for in ('time', 'destination') and available_at > '-infinity' and available_at < 'infinity' and status <> 'PUBLISHING'
+        order by available_at limit 1) as next_due_seconds,
+       (select version from {{.schema}}.schema_version) as schema_version,
        (select count(*)
-        from (select status, ordering_key from only {{.schema}}.events
-              where published_at is null and available_at > created_at and available_at >= 'infinity'
-              order by available_at desc limit @max_counted) not_due
-        where status = 'PENDING' and coalesce(ordering_key, '') = ''),
-       (select count(*) from held_keys where status = 'DEAD'),
-       (select count(*) from held_keys where status = 'FAILED')
+        from (select from only {{.schema}}.events where waits_for in ('time', 'destination') and available_at = 'infinity'
+              order by sequence limit @max_counted) never) as never_due,
+       (select count(*) from held_keys where status = 'DEAD') as keys_held_by_dead,
+       (select count(*) from held_keys where status = 'FAILED') as keys_held_by_failed

@@ -1,2 +1,0 @@
-{{- /* The condition of the events_fresh index, for lists of events. If none of @statuses can be in this index, the condition is false. */ -}}
-e.published_at is null and e.available_at <= e.created_at and @statuses::text[] && '{PENDING,PUBLISHING}'

@@ -1,0 +1,624 @@
+-- The whole schema, in five parts: events, order, operators, relays, inbox.
+
+-- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
+set local search_path = pg_catalog, pg_temp;
+
+-- This table needs a primary key, because PostgreSQL refuses to update a table without one if a publication replicates it (CREATE
+-- PUBLICATION ... FOR ALL TABLES).
+alter table {{.schema}}.schema_version add primary key (version);
+
+-- ==== Events ====
+--
+-- The table of events, its indexes and triggers, and the function enqueue.
+
+-- Returns a UUID of version 7 (RFC 9562): 48 bits for the time in milliseconds, 12 bits for the fraction of a millisecond (section 6.2,
+-- method 3), and random bits. Such ids are in the order of time. So inserts only write to the end of the primary key, which is in the
+-- cache, and a list by id has the order in which the events were created. The 14 hexadecimal digits of the time suffice until the year
+-- 2527.
+--
+-- This function writes pg_catalog before each function and operator, because the caller's search_path may contain others with the same
+-- names. All functions that are called for each event or message do the same. The other functions set a search_path of their own, which
+-- costs about 10 microseconds a call. For uuid_v7 it would cost 20, because PostgreSQL can't inline a function with a search_path of its
+-- own.
+create function {{.schema}}.uuid_v7() returns uuid
+language sql volatile parallel safe
+as $$
+  select pg_catalog.overlay(
+    '0' operator(pg_catalog.||)
+      pg_catalog.to_hex((pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) operator(pg_catalog.*) 4096000)::bigint)
+        operator(pg_catalog.||) pg_catalog.substr(pg_catalog.gen_random_uuid()::pg_catalog.text, 19),
+    '7', 13, 0)::pg_catalog.uuid
+$$;
+
+-- Domains check the values, and not constraints of the table, because PostgreSQL parses such constraints again for every INSERT.
+create domain {{.schema}}.status as text constraint must_be_one_of_six
+  check (value in ('PENDING', 'PUBLISHING', 'PUBLISHED', 'FAILED', 'DEAD', 'DISCARDED'));
+create domain {{.schema}}.event_type as varchar(255) constraint must_not_be_empty check (value <> ''); -- usually also the routing key
+create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object check (jsonb_typeof(value) = 'object');
+
+-- The relay sends the columns of type varchar(255) as short strings of AMQP 0-9-1, which have at most 255 bytes. A text of 255 characters
+-- can have more bytes. The table does not check this, because six more domains would make a small transaction a tenth slower. The relay
+-- checks it, and makes such an event DEAD.
+--
+-- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
+--   relay         it is new, and the next claim takes it
+--   time          until available_at: it is scheduled, or is retried, redelivered or released
+--   destination   until the destination in waits_on accepts messages again, or until available_at
+--   key           until the earlier events with the ordering key in waits_on are finished; such an event is called held
+--   operator      it is DEAD
+--   nothing       it is finished: PUBLISHED or DISCARDED
+-- A claim changes status, but neither waits_for nor another indexed column. So it is a HOT update if the page has room for it.
+--
+-- The column rang tells whether the insert had to notify relays, because one of them slept: it did not poll the table, but waited for a
+-- notification. The default of the column finds this out: a sleeping relay holds a shared advisory lock. If the writer can take the lock
+-- exclusively, no relay sleeps. This is a default because PostgreSQL plans it together with the INSERT. It would parse the same expression
+-- again for each statement if it were the WHEN clause of a trigger FOR EACH STATEMENT.
+--
+-- PostgreSQL evaluates defaults in the order of the columns, so the order matters. In the default of rang a transaction first gets its id
+-- (xid), and then tries the lock. Only after that it gets its first sequence number. Therefore a relay can take the lock or read the
+-- sequence, and then wait for a snapshot in which all older transactions have ended. Every event that appears after this snapshot has
+-- notified the relay, and has a higher sequence number than the one that the relay has read.
+create table {{.schema}}.events (
+  attempts           integer     not null default 0,
+  rang               boolean     not null default (
+    pg_catalog.pg_current_xact_id() is null
+    or not (pg_catalog.pg_try_advisory_lock({{.doorbell}}) and pg_catalog.pg_advisory_unlock({{.doorbell}}))),
+  nacked             boolean     not null default false,
+  skipped            boolean     not null default false,
+  lease_expiries     integer     not null default 0,
+  redeliveries       integer     not null default 0,
+  sequence           bigint      not null generated always as identity,
+  created_at         timestamptz not null default now(),
+  available_at       timestamptz not null default now(),
+  due_at             timestamptz,
+  ordered_from       timestamptz,
+  held_at            timestamptz,
+  claimed_at         timestamptz,
+  claim_expires_at   timestamptz,
+  published_at       timestamptz,
+  first_published_at timestamptz,
+  finished_at        timestamptz,
+  id                 uuid        not null default {{.schema}}.uuid_v7(),
+  claim_id           uuid,
+  status             {{.schema}}.status not null default 'PENDING',
+  waits_for          text collate "C" not null default 'relay',
+  waits_on           text collate "C",
+  ordering_key       varchar(511) collate "C",
+  aggregate_type     varchar(255) not null,
+  aggregate_id       varchar(255) not null,
+  event_type         {{.schema}}.event_type not null,
+  routing_key        varchar(255),
+  exchange           varchar(255),
+  redeliver_to_queue varchar(255),
+  content_type       varchar(255),
+  headers            {{.schema}}.headers,
+  wake               text,
+  last_error         text,
+  timeline           jsonb,
+  payload            json        not null,
+  constraint events_pkey primary key (id)
+) with (
+  fillfactor = 45,                         -- leaves room on each page for a second version of every row, so that claims are HOT updates
+  autovacuum_vacuum_scale_factor = 0.002,  -- a small share, because most rows are finished, and only the few others change
+  autovacuum_vacuum_threshold = 10000,
+  autovacuum_vacuum_insert_scale_factor = 0.05,
+  autovacuum_analyze_scale_factor = 0.05,
+  autovacuum_vacuum_cost_delay = 1
+);
+
+comment on column {{.schema}}.events.attempts is 'number of attempts to publish the event, without those that ended because of an outage or a shutdown';
+comment on column {{.schema}}.events.rang is 'whether a relay slept when the event was inserted, and was notified';
+comment on column {{.schema}}.events.nacked is 'whether a queue has rejected the event (basic.nack)';
+comment on column {{.schema}}.events.skipped is 'whether the event is DEAD, and later ones with its ordering_key go on without it (--after-dead=continue)';
+comment on column {{.schema}}.events.lease_expiries is 'number of claims that expired without an outcome, because the relay died or was stopped';
+comment on column {{.schema}}.events.redeliveries is 'how often an operator has sent the event again';
+comment on column {{.schema}}.events.available_at is 'the event is not claimed before this time';
+comment on column {{.schema}}.events.due_at is 'when the event could first be sent, if it was scheduled or redelivered; otherwise null, and created_at is that time';
+comment on column {{.schema}}.events.ordered_from is 'later events with the same ordering_key wait for this one only from this time on; null: from its insert on';
+comment on column {{.schema}}.events.held_at is 'when a relay first found that the event has to wait for an earlier one with the same ordering_key';
+comment on column {{.schema}}.events.claimed_at is 'when the event was claimed by the relay that published it';
+comment on column {{.schema}}.events.first_published_at is 'when the event was first PUBLISHED, if it has been redelivered since';
+comment on column {{.schema}}.events.finished_at is 'when the event became PUBLISHED or DISCARDED; the retention counts from here';
+comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
+comment on column {{.schema}}.events.waits_for is 'relay, time, destination, key, operator or nothing; while the event is PUBLISHING, what it waited for before';
+comment on column {{.schema}}.events.waits_on is 'the destination or the ordering key that the event waits for; otherwise null';
+comment on column {{.schema}}.events.ordering_key is 'the event is published after all earlier events with the same key; null or empty: it waits for none';
+comment on column {{.schema}}.events.redeliver_to_queue is 'the only queue that gets the event, because an operator has redelivered it to this queue; null when it is PUBLISHED';
+comment on column {{.schema}}.events.wake is 'why the relay that published the event looked for events: notify, scan, due, start, reconnect, poll or backlog (docs/logs.md)';
+comment on column {{.schema}}.events.timeline is 'failed attempts, redeliveries and the discard, oldest first; null if there are none';
+
+-- Each index costs every INSERT a little, even if the event does not enter it. So all rare states share events_parked: it contains the
+-- events that wait for a destination, a key or an operator, and DISCARDED ones.
+create index events_new on {{.schema}}.events (sequence) where waits_for = 'relay';
+create index events_due on {{.schema}}.events (available_at, sequence) where waits_for in ('time', 'destination');
+create index events_parked on {{.schema}}.events (waits_for, waits_on, sequence) where waits_for not in ('relay', 'time') and published_at is null;
+create index events_by_key on {{.schema}}.events (ordering_key, ordered_from, sequence) where ordering_key <> '' and finished_at is null and not skipped;
+create index events_finished on {{.schema}}.events (finished_at, sequence) where finished_at is not null;
+
+-- Lets a scheduled event wait for its time from the start, so that a million of them are not in the way of new events. If triggers are
+-- disabled, the first claim that meets the event does the same. An event that is due within {{.clock_tolerance}} stays new, and keeps its
+-- place among the events of its ordering key, because a producer's "now" may be that far ahead of the database's.
+create function {{.schema}}.schedule() returns trigger language plpgsql as $$
+begin
+  if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() and new.waits_for operator(pg_catalog.=) 'relay' then
+    new.due_at := new.available_at;
+    if new.available_at operator(pg_catalog.>) (pg_catalog.clock_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}') then
+      new.waits_for := 'time';
+      new.ordered_from := new.available_at;
+    end if;
+  end if;
+  return new;
+end $$;
+create trigger events_schedule before insert on {{.schema}}.events
+  for each row when (new.available_at > new.created_at) execute function {{.schema}}.schedule();
+
+-- Makes waits_for follow the status after an UPDATE by hand, because otherwise no relay would find the event. The statements of the relay
+-- set both. Inserts are not checked, because producers have no right to set the status (docs/setup.md).
+create function {{.schema}}.follow_status() returns trigger language plpgsql set search_path = pg_catalog, pg_temp as $$
+declare
+  fitting text := case when new.status in ('PUBLISHED', 'DISCARDED') then 'nothing'
+                       when new.status = 'DEAD' then 'operator'
+                       when new.waits_for in ('nothing', 'operator') then 'time'
+                       else new.waits_for end;
+begin
+  if (new.status = 'PUBLISHED') <> (new.published_at is not null) then
+    raise exception 'event %: status % does not go with published_at %', new.id, new.status, coalesce(new.published_at::text, 'null')
+      using errcode = 'check_violation', schema = tg_table_schema, table = tg_table_name, column = 'status';
+  end if;
+  if fitting <> new.waits_for or new.published_at <> new.finished_at then
+    update only {{.schema}}.events
+    set waits_for = fitting, waits_on = null, skipped = false,
+        available_at = case when fitting = 'time' then greatest(available_at, clock_timestamp()) else available_at end,
+        finished_at = case when fitting = 'nothing' then coalesce(published_at, clock_timestamp()) end,
+        ordered_from = case when old.finished_at is not null or old.skipped then clock_timestamp() else ordered_from end
+    where id = new.id;
+  end if;
+  return null;
+end $$;
+create trigger events_follow_status after update of status, published_at on {{.schema}}.events
+  for each row when (new.status <> 'PUBLISHING' and new.waits_for = old.waits_for) execute function {{.schema}}.follow_status();
+
+-- Notifies the relays of a new event. The trigger events_doorbell calls this function only if a relay sleeps, because transactions that
+-- notify have to wait for each other when they commit. The channel has the name of the schema. The payload is always empty, so that
+-- PostgreSQL sends one notification for a transaction that inserts many events. If PostgreSQL's notification queue is full, each commit
+-- with a NOTIFY fails. So the function stops notifying when a quarter of the queue is used. Then the relay finds the events with its
+-- regular scan.
+create function {{.schema}}.ring() returns trigger language plpgsql as $$
+begin
+  if pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25 then
+    perform pg_catalog.pg_notify(tg_table_schema, '');
+  end if;
+  return null;
+end $$;
+create trigger events_doorbell after insert on {{.schema}}.events
+  for each row when (new.rang) execute function {{.schema}}.ring();
+
+-- Adds an event, and returns its id. It does the same as an INSERT, and the caller needs the same privileges.
+create function {{.schema}}.enqueue(
+  aggregate_type text,
+  aggregate_id   anycompatible, -- a text, an integer or a UUID, as in an INSERT
+  event_type     text,
+  payload        json,
+  headers        jsonb       default null,
+  routing_key    text        default null,
+  exchange       text        default null,
+  available_at   timestamptz default null,
+  id             uuid        default null,
+  content_type   text        default null,
+  ordering_key   text        default null
+) returns uuid
+language plpgsql
+as $$
+declare
+  event_id pg_catalog.uuid := coalesce(id, {{.schema}}.uuid_v7());
+begin
+  insert into {{.schema}}.events
+    (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key)
+  values
+    (event_id, enqueue.aggregate_type, enqueue.aggregate_id, enqueue.event_type, enqueue.payload, enqueue.headers,
+     enqueue.routing_key, enqueue.exchange, coalesce(enqueue.available_at, pg_catalog.now()), enqueue.content_type, enqueue.ordering_key);
+  return event_id;
+end $$;
+
+-- ==== Order ====
+--
+-- Events with the same ordering key are published one after another (docs/design.md, "Order").
+
+-- While an old snapshot is open, vacuum can't remove the entries of finished events from the index events_by_key. A bookmark says where
+-- the unfinished events of a key begin, so that searches do not read these entries. Relays move the bookmarks of busy keys from time to
+-- time. An old bookmark is as true as a new one, and any may be deleted; searches only become slower.
+create table {{.schema}}.bookmarks (
+  ordering_key   text collate "C" not null,
+  moved_at       timestamptz   not null, -- in the primary key, so that a backward search meets the latest version of the row first
+  sequence       bigint        not null, -- unfinished events without ordered_from have at least this sequence number
+  timed_from     timestamptz   not null, -- the others have at least this ordered_from,
+  timed_sequence bigint        not null, -- and at least this sequence number if their ordered_from is equal to it
+  open_xids      xid8[]        not null, -- transactions that were still open, and so may commit events before the bookmark
+  open_sequences bigint[]      not null, -- for each of them: the lowest possible sequence number of these events
+  open_times     timestamptz[] not null, -- and their earliest possible ordered_from
+  constraint bookmarks_pkey primary key (ordering_key, moved_at)
+);
+
+-- Returns one row that says where to begin a search for the unfinished events of a key: at its bookmark, or earlier if a transaction has
+-- ended that was open when the bookmark was moved.
+create function {{.schema}}.search_start(key text) returns table (sequence bigint, timed_from timestamptz, timed_sequence bigint)
+language sql stable
+as $$
+  select coalesce(min(least(b.sequence, ended.sequence)), 0), coalesce(min(least(b.timed_from, ended.time)), '-infinity'),
+         coalesce(min(case when ended.time <= b.timed_from then 0 else b.timed_sequence end), 0)
+  from (select * from {{.schema}}.bookmarks where ordering_key = key order by moved_at desc limit 1) b
+  left join unnest(b.open_xids, b.open_sequences, b.open_times) as ended (xid, sequence, time)
+    on pg_visible_in_snapshot(ended.xid, pg_current_snapshot())
+$$;
+
+-- Returns the next 50 events of a key that have to be published at the time as_of, in their order. A claim takes no others, so that a slow
+-- key can't fill the relay's window of events in flight. Of the scheduled and redelivered events, the 50 that were due first take part.
+create function {{.schema}}.next_of_key(key text, as_of timestamptz) returns table (id uuid, sequence bigint, status text, waits_for text)
+language sql stable
+as $$
+  select next.*
+  from {{.schema}}.search_start(key) start
+  cross join lateral (
+    (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
+     where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
+       and e.ordered_from is null and e.sequence >= start.sequence
+     order by e.ordered_from, e.sequence limit 50)
+    union all
+    (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
+     where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
+       and (e.ordered_from, e.sequence) >= (start.timed_from, start.timed_sequence) and e.ordered_from <= as_of
+     order by e.ordered_from, e.sequence limit 50)) next
+  order by next.sequence limit 50
+$$;
+
+-- A claim passes the ids and the ordering keys of the events that it wants to take. must_wait returns those that it has to hold instead,
+-- because an earlier event is unfinished and not among them. This is a function, so that claims without ordering keys do not pay for it.
+create function {{.schema}}.must_wait(ids uuid[], keys text[]) returns uuid[]
+language plpgsql set search_path = pg_catalog, pg_temp
+as $$
+declare
+  as_of timestamptz := clock_timestamp();
+  waiting uuid[];
+begin
+  waiting := array(
+    select unnest(ids)
+    except
+    select next.id
+    from (select distinct unnest(keys)) k (key)
+    cross join lateral (select id, bool_and(id in (select unnest(ids))) over (order by sequence rows unbounded preceding) as is_next
+                        from {{.schema}}.next_of_key(key, as_of)) next
+    where is_next);
+  if waiting <> '{}' then
+    -- An event lies before the bookmark of its key if somebody has set the sequence back. Then all events wait for the next release,
+    -- which searches without the bookmark.
+    delete from {{.schema}}.bookmarks where ordering_key = any (array(
+      select e.ordering_key::text from only {{.schema}}.events e cross join {{.schema}}.search_start(e.ordering_key) start
+      where e.id = any (waiting)
+        and case when e.ordered_from is null then e.sequence < start.sequence
+                 else (e.ordered_from, e.sequence) < (start.timed_from, start.timed_sequence) end));
+    if found then
+      return ids;
+    end if;
+  end if;
+  return waiting;
+end $$;
+
+-- Releases the held events of these keys that no longer have to wait: makes them due, and returns their number. If skip_dead is true, they
+-- do not wait for DEAD events. If another session has locked such an event, release waits for the lock. That session may be a claim that
+-- only finds out that the event is held, and nobody else would release the event then.
+create function {{.schema}}.release(keys text[], skip_dead boolean) returns integer
+language plpgsql set search_path = pg_catalog, pg_temp
+as $$
+declare
+  as_of timestamptz := clock_timestamp();
+  held uuid[];
+  dead uuid[];
+  released integer := 0;
+begin
+  for round in 1..100 loop -- skips up to 5,000 DEAD events of each key; the next call continues
+    select array_agg(id) filter (where is_next), array_agg(id) filter (where skip_dead and waits_for = 'operator') into held, dead
+    from unnest(keys) as key
+    cross join lateral (select id, waits_for, bool_and(waits_for = 'key') over (order by sequence rows unbounded preceding) as is_next
+                        from {{.schema}}.next_of_key(key, as_of)) next;
+    exit when dead is null;
+    update only {{.schema}}.events set skipped = true where id = any (dead) and waits_for = 'operator';
+  end loop;
+  if held is not null then
+    perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
+    as_of := clock_timestamp();
+    update only {{.schema}}.events set waits_for = 'time', waits_on = null, available_at = greatest(available_at, as_of)
+    where id = any (held) and waits_for = 'key';
+    get diagnostics released = row_count;
+  end if;
+  return released;
+end $$;
+
+-- ==== Operators ====
+--
+-- Functions for people on call, who redeliver events (send them again) or discard them. They need no privilege to change the table, because
+-- the functions run with the rights of the schema's owner. Each change is recorded in the table audit, with the user and the reason.
+
+create table {{.schema}}.audit (
+  id        bigint      not null generated always as identity primary key,
+  at        timestamptz not null default clock_timestamp(),
+  action    text        not null check (action in ('redeliver', 'discard')),
+  db_user   text        not null default session_user,
+  os_user   text,
+  reason    text        not null,
+  queue     varchar(255),
+  event_ids uuid[]      not null
+);
+comment on column {{.schema}}.audit.os_user is 'the user on the client''s machine, as the client claims; only db_user is verified';
+comment on column {{.schema}}.audit.queue is 'the only queue that the events were redelivered to; null: all queues that are bound for them';
+
+-- Returns the timeline of an event with one more entry. It keeps the last 20 entries. Entries are numbered from 1 in "n", so the "n" of the
+-- first remaining entry shows how many were dropped. During an outage an event may be handed back many times (outcome unsent or unknown).
+-- Such repetitions become one entry, with their number in "times" and the time of the first one in "since".
+create function {{.schema}}.extend_timeline(timeline jsonb, entry jsonb) returns jsonb
+language plpgsql immutable parallel safe
+as $$
+declare
+  last jsonb := timeline->-1;
+begin
+  entry := jsonb_strip_nulls(entry);
+  if last is null then
+    return jsonb_build_array(entry || '{"n": 1}');
+  elsif entry->>'outcome' in ('unsent', 'unknown') and last->>'outcome' = entry->>'outcome' then
+    return (timeline - -1) || jsonb_build_array(entry || jsonb_build_object('n', last->'n',
+      'times', coalesce((last->>'times')::int, 1) + 1, 'since', coalesce(last->'since', last->'at')));
+  end if;
+  if jsonb_array_length(timeline) >= 20 then
+    timeline := timeline - 0;
+  end if;
+  return timeline || jsonb_build_array(entry || jsonb_build_object('n', (last->>'n')::int + 1));
+end $$;
+
+create function {{.schema}}.require_reason(reason text) returns void
+language plpgsql immutable parallel safe
+as $$
+begin
+  if coalesce(reason, '') = '' then
+    raise exception 'say why: the reason is kept in the audit table and in the event''s timeline'
+      using errcode = 'invalid_parameter_value';
+  end if;
+end $$;
+
+-- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
+-- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
+-- again. This works for events that are PUBLISHED, FAILED or DEAD, and for events that a producer has scheduled for 'infinity', but not for events
+-- that wait for an earlier one with the same ordering_key. Returns one row for each event: whether it will be sent, and if not, why.
+create function {{.schema}}.redeliver(
+  ids     uuid[],
+  reason  text,
+  rate    float8 default null,
+  os_user text   default null,
+  queue   text   default null
+) returns table (event_id uuid, done boolean, remark text)
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+as $$
+declare
+  began timestamptz;
+begin
+  perform {{.schema}}.require_reason(reason);
+  if rate <= 0 then
+    raise exception 'the rate must be above 0 events a second' using errcode = 'invalid_parameter_value';
+  end if;
+  if octet_length(queue) not between 1 and 255 then
+    raise exception 'the name of a queue has 1 to 255 bytes; for all queues, give null' using errcode = 'invalid_parameter_value';
+  end if;
+  perform pg_notify({{.schema_literal}}, ''); -- because the trigger events_doorbell fires only for INSERT
+  perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
+  began := clock_timestamp();
+  return query
+    with given as (
+      select g.id, min(g.position) as position from unnest(ids) with ordinality as g (id, position) group by g.id
+    ), changeable as materialized (
+      select e.id from only {{.schema}}.events e
+      where e.id = any (ids)
+        and (e.status in ('PUBLISHED', 'FAILED', 'DEAD') or e.status = 'PENDING' and e.available_at = 'infinity') and e.waits_for <> 'key'
+      for update skip locked -- so that this function does not wait for a relay
+    ), scheduled as (
+      select c.id, began + make_interval(secs => coalesce((row_number() over (order by g.position) - 1) / rate, 0)) as due
+      from changeable c join given g on g.id = c.id
+    ), changed as (
+      update only {{.schema}}.events e
+      set status = 'PENDING', waits_for = 'time', waits_on = null, attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
+          first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
+          available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
+          -- Later events of the key wait for a repeat only when it is due, but must not overtake an event that was not published yet.
+          ordered_from = case when e.status = 'PUBLISHED' then s.due when e.skipped or e.ordered_from > began then began else e.ordered_from end,
+          redeliveries = e.redeliveries + 1, redeliver_to_queue = redeliver.queue,
+          timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+            'at', clock_timestamp(), 'outcome', 'redelivered', 'by', session_user, 'os_user', os_user, 'text', reason,
+            'queue', redeliver.queue, 'until', case when rate > 0 then s.due end))
+      from scheduled s
+      where e.id = s.id
+      returning e.id
+    ), audited as (
+      insert into {{.schema}}.audit (action, os_user, reason, queue, event_ids)
+      select 'redeliver', redeliver.os_user, redeliver.reason, redeliver.queue, array_agg(c.id) from changed c having count(*) > 0
+    )
+    select g.id, c.id is not null,
+           case when c.id is not null then null
+                when e.id is null then 'there is no such event'
+                when e.waits_for = 'key' then 'it waits for an earlier event with the same ordering key, and will be sent after that one'
+                when e.status = 'PENDING' then 'it is PENDING: it will be sent by itself'
+                when e.status = 'PUBLISHING' then 'it is PUBLISHING: a relay is sending it, wait for the outcome'
+                when e.status = 'DISCARDED' then 'it is DISCARDED, and that is final'
+                else 'a relay is working on it at this moment: try again' end
+    from given g left join changed c on c.id = g.id left join only {{.schema}}.events e on e.id = g.id
+    order by g.position;
+end $$;
+
+-- Discards events, so that they are never sent. This works for events that are PENDING, FAILED or DEAD. Returns one row for each event:
+-- whether it was discarded, and if not, why. Events that waited only for the discarded ones are released.
+create function {{.schema}}.discard(
+  ids     uuid[],
+  reason  text,
+  os_user text default null
+) returns table (event_id uuid, done boolean, remark text)
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+as $$
+begin
+  perform {{.schema}}.require_reason(reason);
+  return query
+    with given as (
+      select g.id, min(g.position) as position from unnest(ids) with ordinality as g (id, position) group by g.id
+    ), changeable as materialized (
+      select e.id from only {{.schema}}.events e
+      where e.id = any (ids) and e.status in ('PENDING', 'FAILED', 'DEAD')
+      for update skip locked
+    ), changed as (
+      update only {{.schema}}.events e
+      set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = clock_timestamp(),
+          claim_id = null, claim_expires_at = null,
+          timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+            'at', clock_timestamp(), 'outcome', 'discarded', 'by', session_user, 'os_user', os_user, 'text', reason))
+      from changeable c
+      where e.id = c.id
+      returning e.id
+    ), audited as (
+      insert into {{.schema}}.audit (action, os_user, reason, event_ids)
+      select 'discard', discard.os_user, discard.reason, array_agg(c.id) from changed c having count(*) > 0
+    )
+    select g.id, c.id is not null,
+           case when c.id is not null then null
+                when e.id is null then 'there is no such event'
+                when e.status = 'PUBLISHING' then 'it is PUBLISHING: a relay is sending it, wait for the outcome'
+                when e.status = 'PUBLISHED' then 'it is PUBLISHED: RabbitMQ has it'
+                when e.status = 'DISCARDED' then 'it is DISCARDED already'
+                else 'a relay is working on it at this moment: try again' end
+    from given g left join changed c on c.id = g.id left join only {{.schema}}.events e on e.id = g.id
+    order by g.position;
+  if {{.schema}}.release(array(select distinct e.ordering_key::text from only {{.schema}}.events e where e.id = any (ids) and e.ordering_key <> ''),
+                         skip_dead => false) > 0 and pg_notification_queue_usage() < 0.25 then
+    perform pg_notify({{.schema_literal}}, '');
+  end if;
+end $$;
+
+-- These functions run with the rights of the schema's owner, so only roles with an explicit GRANT may call them (docs/setup.md).
+revoke execute on function {{.schema}}.redeliver, {{.schema}}.discard from public;
+
+-- ==== Relays ====
+--
+-- The latest report of each relay. Each relay writes one every minute. `outbox-relay status` reads the reports here, because it can run on
+-- another host than the relays.
+create table {{.schema}}.relays (
+  instance    text        not null primary key,
+  reported_at timestamptz not null default clock_timestamp(),
+  report      jsonb       not null
+);
+comment on table {{.schema}}.relays is 'the latest report of each relay about the events that it published, written once a minute';
+
+-- ==== Inbox ====
+--
+-- The inbox: the events that consumers have handled, so that an event that arrives twice has its effect only once. A consumer in any
+-- language calls these functions in the transaction of the effect. The inbox can be in another database than the table events.
+
+-- A row must be kept for as long as its event may arrive again. That is at least as long as each of these times:
+--   - the relay's retention, because operators can send PUBLISHED events again
+--   - the longest outage of the database, because the relay then sends the events again that it could not mark as PUBLISHED
+--   - the time that a message may wait in a queue or in a dead-letter queue
+create table {{.schema}}.inbox (
+  consumer     text        not null,
+  event_id     uuid        not null,
+  processed_at timestamptz not null default now(),
+  constraint inbox_pkey primary key (consumer, event_id)
+) with (
+  autovacuum_vacuum_insert_scale_factor = 0.05
+);
+create index inbox_processed_at on {{.schema}}.inbox (processed_at); -- used by prune_inbox
+comment on table {{.schema}}.inbox is 'events that a consumer has handled; must be kept for longer than any event can be redelivered';
+
+-- Returns true if the consumer has not handled the event yet, and records that it has. If the result is false, the consumer only has to
+-- acknowledge the message. If another open transaction has called first_seen for the same event, the caller waits until that transaction
+-- ends. If that transaction commits, and the caller's isolation level is above READ COMMITTED, the caller gets a serialization failure
+-- (40001), and has to repeat its transaction.
+create function {{.schema}}.first_seen(consumer text, event_id uuid) returns boolean
+language sql volatile
+as $$
+  with new as (
+    insert into {{.schema}}.inbox (consumer, event_id) values (first_seen.consumer, first_seen.event_id)
+    on conflict do nothing
+    returning 1)
+  select exists (select from new)
+$$;
+
+-- The latest event of each aggregate that a consumer has handled, for consumers that drop an event if a later one was handled before.
+create table {{.schema}}.inbox_sequences (
+  consumer       text        not null,
+  aggregate_type text        not null,
+  aggregate_id   text        not null,
+  sequence       bigint      not null,
+  processed_at   timestamptz not null default now(),
+  constraint inbox_sequences_pkey primary key (consumer, aggregate_type, aggregate_id)
+) with (
+  fillfactor = 80
+);
+create index inbox_sequences_processed_at on {{.schema}}.inbox_sequences (processed_at);
+comment on table {{.schema}}.inbox_sequences is 'the x-outbox-sequence of the latest event of each aggregate that a consumer has handled';
+
+-- Returns true if the consumer has handled no later event of the aggregate, and records this event as the latest. Other transactions that
+-- call is_latest for the same aggregate wait until the caller's transaction has ended.
+create function {{.schema}}.is_latest(consumer text, aggregate_type text, aggregate_id text, sequence bigint) returns boolean
+language sql volatile
+as $$
+  with new as (
+    insert into {{.schema}}.inbox_sequences as s (consumer, aggregate_type, aggregate_id, sequence)
+    values (is_latest.consumer, is_latest.aggregate_type, is_latest.aggregate_id, is_latest.sequence)
+    on conflict on constraint inbox_sequences_pkey do update set sequence = excluded.sequence, processed_at = pg_catalog.now()
+      where s.sequence operator(pg_catalog.<) excluded.sequence
+    returning 1)
+  select exists (select from new)
+$$;
+
+-- Each row counts how often a consumer has failed to handle an event. The row is deleted when the consumer succeeds or gives up.
+create table {{.schema}}.inbox_failures (
+  consumer   text        not null,
+  event_id   uuid        not null,
+  attempts   integer     not null default 1,
+  failed_at  timestamptz not null default now(),
+  last_error text        not null,
+  constraint inbox_failures_pkey primary key (consumer, event_id)
+);
+comment on table {{.schema}}.inbox_failures is 'events that a consumer has failed to handle, until it succeeds or gives them up';
+
+-- Counts a failed attempt, and returns the number of attempts so far. Call it in a new transaction, after the failed one was rolled back.
+-- The count remains if the message moves to another queue, and if the consumer or RabbitMQ restarts.
+create function {{.schema}}.count_failure(consumer text, event_id uuid, error text) returns integer
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  insert into {{.schema}}.inbox_failures as f (consumer, event_id, last_error)
+  values (count_failure.consumer, count_failure.event_id, count_failure.error)
+  on conflict on constraint inbox_failures_pkey
+    do update set attempts = f.attempts + 1, failed_at = now(), last_error = excluded.last_error
+  returning attempts
+$$;
+
+-- Deletes the count of failed attempts, after the event was handled or given up.
+create function {{.schema}}.forget_failures(consumer text, event_id uuid) returns void
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  delete from {{.schema}}.inbox_failures f
+  where f.consumer = forget_failures.consumer and f.event_id = forget_failures.event_id
+$$;
+
+-- Deletes rows that are older than the parameter older_than, and returns their number. It deletes at most at_most rows from each table.
+-- Call it again until it returns 0, each time in a transaction of its own.
+create function {{.schema}}.prune_inbox(older_than interval default '30 days', at_most integer default 10000) returns bigint
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  with handled as (
+    delete from {{.schema}}.inbox where ctid = any (array(
+      select ctid from {{.schema}}.inbox where processed_at < now() - older_than order by processed_at limit at_most))
+    returning 1),
+  sequences as (
+    delete from {{.schema}}.inbox_sequences where processed_at < now() - older_than and ctid = any (array(
+      select ctid from {{.schema}}.inbox_sequences where processed_at < now() - older_than order by processed_at limit at_most))
+    returning 1),
+  failures as (
+    delete from {{.schema}}.inbox_failures where failed_at < now() - older_than and ctid = any (array(
+      select ctid from {{.schema}}.inbox_failures where failed_at < now() - older_than limit at_most))
+    returning 1)
+  select (select count(*) from handled) + (select count(*) from sequences) + (select count(*) from failures)
+$$;

@@ -1,0 +1,15 @@
+-- Claims the given events, new or due, after the database has refused to claim them together with others.
+--   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the claim
+--   @event_ids   the events
+-- Returns a row for each changed event (fragment/claim_candidates.sql), or one without an event. Each row also has this column:
+--   candidates   the number of events that were found and locked
+with candidates as materialized (
+  select {{template "candidate_columns.sql"}}
+  from only {{.schema}}.events
+  where id = any (@event_ids::uuid[]) and status in ('PENDING', 'FAILED')
+    and (waits_for = 'relay' or waits_for <> 'key' and available_at <= now())
+  limit @max_events
+  for update skip locked
+), {{template "claim_candidates.sql" .}}
+select candidates, changed.*
+from (select count(*) as candidates from candidates) counted left join changed on true
