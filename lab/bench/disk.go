@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // copyToPlainTable copies the events to a table that has only the columns of producers and a primary key.
@@ -15,15 +17,20 @@ const copyToPlainTable = `create view produced as
 	insert into plain select * from produced`
 
 // disk measures the size of the table and its indexes for each PUBLISHED event, if each transaction inserts one event while the relay runs.
-// The rate matters, because it determines how many versions of rows have to fit into a page at the same time.
+// Inserts reuse the space of old row versions only after a vacuum. The run is too short for autovacuum, so it measures a table that is
+// vacuumed regularly, as in the long run, and one that is never vacuumed.
 func disk(ctx context.Context, b *bench) error {
 	return b.eachRound(ctx, func(ctx context.Context) error {
-		for _, rate := range []int{200, 1000} {
+		for _, step := range []struct {
+			name    string
+			vacuums int
+			goal    goal
+		}{{"disk with regular vacuum, ", 40, atMost(1.6)}, {"disk before any vacuum, ", 0, noGoal}} {
 			err := b.withSandbox(ctx, classic, func(sb *sandbox) error {
-				if err := sb.publishStream(ctx, stream{rate: rate, writers: 4}, b.scaledDuration(20*time.Second)); err != nil {
+				if err := sb.publishSingleEvents(ctx, step.vacuums); err != nil {
 					return err
 				}
-				return sb.reportDisk(ctx, fmt.Sprintf("disk at %d/s, ", rate))
+				return sb.reportDisk(ctx, step.name, step.goal)
 			})
 			if err != nil {
 				return err
@@ -33,26 +40,41 @@ func disk(ctx context.Context, b *bench) error {
 	})
 }
 
-// publishStream creates the outbox, writes the stream while a relay runs, and waits until all events are PUBLISHED.
-func (sb *sandbox) publishStream(ctx context.Context, s stream, length time.Duration) error {
-	if err := (outbox{}).prepare(ctx, sb); err != nil {
+// publishSingleEvents creates the outbox, writes events while a relay runs, and waits until all are PUBLISHED. Meanwhile it vacuums the table
+// the given number of times.
+func (sb *sandbox) publishSingleEvents(ctx context.Context, vacuums int) error {
+	s, length := stream{rate: 500, writers: 4}, sb.bench.scaledDuration(20*time.Second)
+	if err := sb.prepareOutbox(ctx, outbox{}, "alter table outbox.events set (autovacuum_enabled = off)"); err != nil {
 		return err
 	}
 	f, err := sb.begin(ctx, outbox{}, s.events(length))
 	if err != nil {
 		return err
 	}
+	var g errgroup.Group
+	g.Go(func() error {
+		start := now()
+		for i := range vacuums {
+			if err := sleep(ctx, start+length*time.Duration(i+1)/time.Duration(vacuums)-now()); err != nil {
+				return err
+			}
+			if _, err := sb.db.Exec(ctx, "vacuum (truncate off) outbox.events"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 	inserted, err := sb.writeStream(ctx, s, liveType, length)
 	if err == nil {
 		err = f.await(ctx, countInserted(inserted))
 	}
-	if err = errors.Join(err, f.end()); err != nil {
+	if err = errors.Join(err, g.Wait(), f.end()); err != nil {
 		return err
 	}
 	return sb.checkCount(ctx, "PUBLISHED", f.awaited)
 }
 
-func (sb *sandbox) reportDisk(ctx context.Context, name string) error {
+func (sb *sandbox) reportDisk(ctx context.Context, name string, g goal) error {
 	if _, err := sb.db.Exec(ctx, copyToPlainTable); err != nil {
 		return fmt.Errorf("copying the events to a plain table: %w", err)
 	}
@@ -62,7 +84,7 @@ func (sb *sandbox) reportDisk(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	sb.bench.report.add(name+"table and indexes, against a plain table", "B an event", total/events, plainTotal/events, atMost(1.6))
+	sb.bench.report.add(name+"table and indexes, against a plain table", "B an event", total/events, plainTotal/events, g)
 	sb.bench.report.add(name+"only indexes", "B an event", indexes/events, plainIndexes/events, noGoal)
 	stats, err := sb.describeTable(ctx)
 	sb.bench.log("%s%.0f events%s", name, events, stats)
