@@ -5,7 +5,7 @@ LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/command.version=$(V
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep payments test test-on chaos bench bench-compare model lint fmt vuln check release test-release
+.PHONY: help build demo demo-keep payments test test-slow test-setup test-on chaos bench bench-compare model lint fmt vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -26,12 +26,17 @@ payments: ## the example: kill each process on a payment's way at each point, an
 	go build -tags failpoints -o bin/payments ./examples/payments
 	scripts/servers -- bin/with-servers bin/payments walk -relay bin/outbox-relay-failpoints
 
-test: ## all tests, on throwaway servers or those of DATABASE_URL and AMQP_URL; PACKAGES=./listener/ for some
+test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_URL and AMQP_URL; PACKAGES=./listener/ for some
+	scripts/servers gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
+
+test-slow: test-setup ## the other tests, which take long or need more programs; PACKAGES=./publisher/ for some
+	scripts/servers chromium gcc libc6-dev libfaketime pgbouncer prometheus python3-pika python3-psycopg -- \
+		bin/with-servers scripts/test slow $(PACKAGES)
+
+test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \
 		"on that broker, so let OUTBOX_TEST_RABBITMQCTL name a program that works like its rabbitmqctl" >&2; exit 2; }
 	go build -o bin/with-servers ./internal/stack/with-servers
-	scripts/servers chromium gcc libc6-dev libfaketime pgbouncer prometheus python3-pika python3-psycopg -- \
-		bin/with-servers scripts/test $(PACKAGES)
 
 test-on: ## all tests with other servers: POSTGRES=16 takes that version, DEBIAN=trixie what that release has
 	scripts/test-on
@@ -61,7 +66,7 @@ fmt: ## format the code
 vuln: ## look for known vulnerabilities
 	scripts/vuln
 
-check: lint vuln model test ## everything a change must pass
+check: lint vuln model test test-slow ## everything a change must pass
 
 release: ## build archives, packages and container images of this commit into dist/
 	scripts/release

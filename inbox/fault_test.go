@@ -69,6 +69,8 @@ func TestTransactionOfALostMachineEnds(t *testing.T) {
 
 // RabbitMQ has a memory alarm, and does not read a large dead letter. The consumer can stop nevertheless. After 15 seconds the AMQP client
 // itself tries to close the connection, and then waits for the blocked write. Options.Timeout is longer, so that the test includes this case.
+//
+//test:slow starts a RabbitMQ of its own
 func TestStopWhileADeadLetterIsBlocked(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)

@@ -8,6 +8,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
+//test:slow starts a RabbitMQ of its own
 func TestBrokerOutages(t *testing.T) {
 	t.Parallel()
 	servers := stacktest.StartServers(t, stack.Options{NoPostgres: true})

@@ -132,6 +132,8 @@ func (b *browser) picture(name string) {
 
 // A queue was not bound, and 300 events are stuck. Somebody on call sees it on the operations page, binds the queue, and redelivers them there.
 // With -artifacts the test keeps a picture of each view.
+//
+//test:slow needs Chromium
 func TestOperationsPageInABrowser(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

@@ -12,6 +12,8 @@ import (
 
 // A quorum queue outlives the loss of a node, but rejects messages (nack) between two leaders, and goes on rejecting those of a channel
 // that met it in that state. Nothing of that is an event's fault.
+//
+//test:slow starts a RabbitMQ cluster
 func TestClusterOutages(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()

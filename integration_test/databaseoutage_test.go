@@ -17,6 +17,8 @@ import (
 )
 
 // The server itself ends, or refuses to write.
+//
+//test:slow waits for several outages in turn
 func TestDatabaseServerOutages(t *testing.T) {
 	t.Parallel()
 	servers := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})
@@ -61,6 +63,8 @@ func TestDatabaseServerOutages(t *testing.T) {
 }
 
 // The server is well, and the relay's connections are not.
+//
+//test:slow waits for several outages in turn
 func TestDatabaseConnectionOutages(t *testing.T) {
 	t.Parallel()
 	servers := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})

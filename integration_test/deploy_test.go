@@ -52,6 +52,7 @@ func TestAlertsAndDashboardAskForMetricsThatThereAre(t *testing.T) {
 	}
 }
 
+//test:slow needs Prometheus
 func TestAlertsFireWhenTheyShould(t *testing.T) {
 	for _, args := range []string{"check rules " + alerts, "test rules ../deploy/alerts_test.yml"} {
 		out, err := exec.CommandContext(t.Context(), "promtool", strings.Fields(args)...).CombinedOutput()

@@ -9,6 +9,8 @@ import (
 )
 
 // The walk of examples/payments kills each process at each point; what it says is held against the tables.
+//
+//test:slow builds the example
 func TestPaymentsAreCreditedOnceWhoeverDies(t *testing.T) {
 	t.Parallel()
 	o := newEmptyOutbox(t, "outbox")
@@ -43,6 +45,8 @@ func TestPaymentsAreCreditedOnceWhoeverDies(t *testing.T) {
 }
 
 // A service outside of this module uses outbox and inbox.
+//
+//test:slow builds the example
 func TestServiceInAModuleOfItsOwn(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

@@ -11,6 +11,8 @@ import (
 
 // The primary dies in a burst and a synchronous standby is promoted: the relay, which has both in its URL, finds the new
 // primary by itself, and what was committed is not lost.
+//
+//test:slow starts a primary and a standby
 func TestFailOverToAStandby(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()

@@ -59,7 +59,7 @@ func detector() []string {
 }
 
 func build(path string, flags ...string) error {
-	args := append([]string{"build", "-o", path}, flags...)
+	args := append([]string{"build", "-ldflags=-w", "-o", path}, flags...) // linking is faster without DWARF
 	out, err := exec.Command("go", append(args, "..")...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, out)

@@ -34,6 +34,8 @@ func (p *process) peakMemory() int {
 }
 
 // Events of a mebibyte wait, more than the relay may hold in memory, and RabbitMQ takes nothing for a while.
+//
+//test:slow builds another relay, and sends large events
 func TestMemoryIsBounded(t *testing.T) {
 	t.Parallel()
 	for name, values := range map[string]string{
@@ -74,6 +76,8 @@ func (o *outbox) finished() int {
 }
 
 // RabbitMQ's largest message arrives; what is larger is DEAD at once and says why, and takes no neighbour along.
+//
+//test:slow builds another relay, and sends large events
 func TestGiants(t *testing.T) {
 	t.Parallel()
 	setMaxMessageSize(t, 128<<20)

@@ -22,6 +22,8 @@ import (
 
 // This test follows docs/migrating.md while services write all the time. Each event has to arrive once, and the events of an order in their
 // order. The PostgreSQL server is the test's own, because roles and the log belong to a whole server.
+//
+//test:slow moves from several other outboxes in turn
 func TestMigrating(t *testing.T) {
 	t.Parallel()
 	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true, Instrumented: true})

@@ -13,6 +13,8 @@ import (
 
 // PostgreSQL's notification queue belongs to all databases of a server. If another application fills it, each commit that notifies
 // fails. A relay must not make services' commits notify then, and has to find their events all the same.
+//
+//test:slow needs PostgreSQL 17
 func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	t.Parallel()
 	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})

@@ -16,6 +16,8 @@ import (
 
 // The ordering keys are distributed over the queues that docs/producers-and-consumers.md declares. Each queue has two consumers. The active
 // ones stop while they handle events, and the others take over. The effects of each key must be in the order of the events.
+//
+//test:slow needs Python
 func TestSeveralQueuesKeepTheOrder(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

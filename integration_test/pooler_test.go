@@ -31,6 +31,8 @@ func (o *outbox) behindPooler(listenURL string, settings ...string) *outbox {
 const throughPooler = "through the pooler"
 
 // With a direct connection to listen on, everything works through a pooler.
+//
+//test:slow needs PgBouncer
 func TestPoolerAndADirectConnectionToListen(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
@@ -65,6 +67,8 @@ func TestPoolerAndADirectConnectionToListen(t *testing.T) {
 
 // A pooler takes LISTEN and delivers nothing. The relay notices, says so once, and goes on by its scan, whether it was told
 // that the database URL leads to a pooler or not.
+//
+//test:slow needs PgBouncer
 func TestPoolerThatSwallowsNotifications(t *testing.T) {
 	t.Parallel()
 	for name, listenURL := range map[string]string{"both URLs": throughPooler, "one URL": ""} {
@@ -111,6 +115,8 @@ func TestPoolerThatSwallowsNotifications(t *testing.T) {
 
 // The kind: a pooler that does not do what a session asks for, and does not say so. Whoever reads "unsupported startup parameter" in its log
 // lets it ignore all of them; then a session's prepared statements are another's.
+//
+//test:slow needs PgBouncer
 func TestPoolerThatIgnoresSettings(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

@@ -41,6 +41,8 @@ end $do$`
 
 // A database may have functions and operators that come before PostgreSQL's own. They are for others: neither the program nor the
 // functions of the schema call them, whoever calls these.
+//
+//test:slow needs PgBouncer
 func TestFunctionsOfTheSearchPath(t *testing.T) {
 	t.Parallel()
 	o := newEmptyOutbox(t, "outbox")

@@ -19,6 +19,8 @@ import (
 
 // A newcomer follows docs/setup.md by copy and paste, on a platform's database: its owner is no superuser, and default privileges deny
 // functions to PUBLIC. Roles belong to a whole server, so this test has one of its own.
+//
+//test:slow needs Python
 func TestSettingUp(t *testing.T) {
 	t.Parallel()
 	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})

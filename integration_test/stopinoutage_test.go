@@ -85,6 +85,7 @@ func TestStopInAnOutageThatTheAPIWaitsFor(t *testing.T) {
 	relay.stopsSoon()
 }
 
+//test:slow starts a RabbitMQ of its own
 func TestStopInAnAlarm(t *testing.T) {
 	t.Parallel()
 	servers := stacktest.StartServers(t, stack.Options{NoPostgres: true})

@@ -11,6 +11,8 @@ import (
 // A relay's clock can't be set apart from the machine's, but the database's can: to the relay this is the same as if its
 // own were a day off. Any time of the relay's own that found its way into the table would show: leases that end at once or
 // never, scheduled events that come a day early or late, a lag of a day.
+//
+//test:slow needs libfaketime
 func TestLeasesAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {

@@ -29,6 +29,8 @@ var older variant = sync.OnceValues(func() (string, error) {
 })
 
 // An upgrade as docs/operations.md describes it, while events flow: first the schema, then one relay after another.
+//
+//test:slow builds an older revision
 func TestUpgradeWithoutAPause(t *testing.T) {
 	t.Parallel()
 	o := newEmptyOutbox(t, "outbox")

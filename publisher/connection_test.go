@@ -42,6 +42,8 @@ func TestConnectsAgain(t *testing.T) {
 }
 
 // An alarm affects the whole broker, so this test has a broker of its own.
+//
+//test:slow starts a RabbitMQ of its own
 func TestBlocked(t *testing.T) {
 	t.Parallel()
 	own := stacktest.StartServers(t, stack.Options{NoPostgres: true})
@@ -136,6 +138,8 @@ func setMemoryAlarm(t *testing.T, s *stack.Stack, on bool) {
 }
 
 // If the broker is frozen, Publish returns when its context is done, and Run returns soon, with a connection or without.
+//
+//test:slow starts a RabbitMQ of its own
 func TestFrozen(t *testing.T) {
 	t.Parallel()
 	own := stacktest.StartServers(t, stack.Options{NoPostgres: true})

@@ -16,6 +16,8 @@ import (
 var snippet = regexp.MustCompile("(?s)<!-- run: (\\w+ [\\w-]+) -->\n```\\w+\n(.*?)```")
 
 // This test runs the snippets of docs/producers-and-consumers.md.
+//
+//test:slow needs Python
 func TestSnippets(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewDatabase(t)

@@ -14,8 +14,8 @@ jobs:
       matrix:
         include:
           - {debian: bookworm, make: check} # PostgreSQL 15, RabbitMQ 3.10
-          - {debian: trixie, make: test} # PostgreSQL 17, RabbitMQ 4.0
-          - {debian: forky, make: test} # PostgreSQL 18, RabbitMQ 4.3
+          - {debian: trixie, make: test test-slow} # PostgreSQL 17, RabbitMQ 4.0
+          - {debian: forky, make: test test-slow} # PostgreSQL 18, RabbitMQ 4.3
           - {debian: bookworm, make: test-on POSTGRES=14}
           - {debian: bookworm, make: test-on POSTGRES=16}
     runs-on: ubuntu-latest

@@ -284,6 +284,7 @@ func TestNewerSchema(t *testing.T) {
 	}
 }
 
+//test:slow needs PgBouncer
 func TestPoolerSwallowsNotifications(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)

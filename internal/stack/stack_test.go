@@ -33,6 +33,7 @@ func start(t *testing.T, o stack.Options) *stack.Stack {
 	return s
 }
 
+//test:slow starts a RabbitMQ of its own
 func TestStackLeavesNothing(t *testing.T) {
 	s := start(t, stack.Options{})
 	useDatabase(t, s)
