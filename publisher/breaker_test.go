@@ -165,8 +165,8 @@ func TestOneThatIsTakenLetsOthersFollow(t *testing.T) {
 			br.recordOutcomes(m, []event.Event{e}, []event.Outcome{{Verdict: verdict}})
 			for len(br.retryRequests) > 0 {
 				w := <-br.retryRequests
-				_, key, _ := strings.Cut(w.Error, "routing key ")
-				called += fmt.Sprint(key[1:2], w.Limit, " ")
+				_, key, _ := strings.Cut(w.Destination, "/")
+				called += fmt.Sprint(key, w.Limit, " ")
 			}
 			return called
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -37,8 +38,18 @@ type Claim struct {
 
 // DatabaseState is information about the database that a claim of new events returns together with the events.
 type DatabaseState struct {
-	Xmin    uint64         // all transactions with a lower id (xid) have ended
-	NextDue *time.Duration // time until the next retry or scheduled event is due; 0 or negative if it is due now, nil if there is none
+	Xmin      uint64         // all transactions with a lower id (xid) have ended
+	DueLanes  []Lane         // the lanes with events that ClaimDue can claim now
+	NextDue   *time.Duration // time until the next event of another lane is due; nil if there is none
+	MayResume bool           // whether events may wait for a pause that has ended; if so, call ResumeEvents
+}
+
+// laneHead describes the first events of a lane, as claim_new.sql returns them.
+type laneHead struct {
+	Lane      string     `json:"lane"`
+	Time      time.Time  `json:"time"`
+	Sequence  int64      `json:"sequence"`
+	NextDueAt *time.Time `json:"next_due_at"`
 }
 
 // ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
@@ -49,7 +60,7 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 		s.setFrontier(frontier{})
 	}
 	if fromStart {
-		s.frontier.nextSequence, s.frontier.oldest, s.frontier.due = 0, 0, timePosition{}
+		s.frontier.nextSequence, s.frontier.oldest, s.frontier.due = 0, 0, lanePositions{}
 	}
 	if claim := s.retryRefusedClaims(ctx, limit); len(claim.Events)+len(claim.HeldKeys) > 0 {
 		return claim, DatabaseState{}, nil
@@ -57,25 +68,28 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	f, skipIDs := &s.frontier, s.refusedNewIDs()
 	var p poll
 	var snapshotText string
-	var nextDueAt *time.Time
-	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNew, limit, f.withOpenTransactions(f.withDue(namedArgs{
+	var heads []laneHead
+	var pauses string
+	var state DatabaseState
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNew, limit, f.withOpenTransactions(f.withLanes(namedArgs{
 		"start": f.nextSequence, "oldest": f.oldest, "skip_ids": skipIDs, "due_within": cmp.Or(limit.DueWithin, 100*365*24*time.Hour),
 	})), columns{
 		"now": &p.now, "snapshot": &snapshotText, "above_xmax": &p.aboveXmax, "last_sequence": (*zeronull.Int8)(&p.lastSequence),
-		"oldest": (*zeronull.Int8)(&p.oldest), "due_from": (*zeronull.Timestamptz)(&p.due.time), "due_sequence": (*zeronull.Int8)(&p.due.sequence),
-		"next_due_at": &nextDueAt,
+		"oldest": (*zeronull.Int8)(&p.oldest), "lanes": &heads, "pauses": (*zeronull.Text)(&pauses), "has_paused_events": &state.MayResume,
 	})
 	if err == nil {
 		p.snapshot, err = parseSnapshot(snapshotText)
 	}
 	if err != nil {
-		claim, err := s.claimWithoutRefused(ctx, limit, err, namedArgs{"new": true, "suspects": false, "skip_ids": skipIDs})
+		claim, err := s.claimWithoutRefused(ctx, limit, err, f.withLane(ClaimLane, namedArgs{"new": true, "suspects": false, "skip_ids": skipIDs}))
 		if err != nil {
 			s.frontier = *s.sharedFrontier.Load() // so that a search from the start that has timed out does not delay the next claim
 		}
 		return claim, DatabaseState{}, err
 	}
 	p.highestChanged, p.limited = result.highestSequence, result.More
+	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
+	p.due = state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {
 		s.setFrontier(frontier{})
 		if len(result.changedIDs) == 0 {
@@ -85,11 +99,25 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	} else {
 		s.setFrontier(f.after(&p))
 	}
-	state := DatabaseState{Xmin: p.snapshot.xmin, NextDue: result.nextDue}
-	if nextDueAt != nil {
-		state.NextDue = shorter(state.NextDue, nextDueAt.Sub(p.now))
-	}
+	state.MayResume = state.MayResume || pauses != s.pauses
+	s.pauses = pauses
 	return result.Claim, state, nil
+}
+
+// addLanes sets DueLanes and NextDue, and returns the position of the first event in each lane.
+func (state *DatabaseState) addLanes(heads []laneHead, now time.Time) (first lanePositions) {
+	for _, head := range heads {
+		lane := Lane(slices.Index(laneNames[:], head.Lane))
+		first[lane] = timePosition{head.Time, head.Sequence}
+		switch {
+		case head.NextDueAt == nil:
+		case head.NextDueAt.After(now):
+			state.NextDue = shorter(state.NextDue, head.NextDueAt.Sub(now))
+		default:
+			state.DueLanes = append(state.DueLanes, lane)
+		}
+	}
+	return first
 }
 
 func (s *Scanner) setFrontier(f frontier) {
@@ -105,21 +133,21 @@ func shorter(a *time.Duration, b time.Duration) *time.Duration {
 	return &b
 }
 
-// ClaimDue claims events whose time has come: scheduled ones, retries, redeliveries, and held events that were released.
+// ClaimDue claims the events of a lane whose time has come.
 //
 // A suspect is an event that may have killed the relays that tried to publish it: its lease has expired twice, or once with only one
 // attempt left. If suspects is true, ClaimDue claims one suspect, so that the caller can publish it alone. If it is false, ClaimDue claims
 // only other events, and hasSuspects reports whether only suspects are left.
-func (s *Scanner) ClaimDue(ctx context.Context, suspects bool, limit Limit) (claim Claim, hasSuspects bool, err error) {
+func (s *Scanner) ClaimDue(ctx context.Context, lane Lane, suspects bool, limit Limit) (claim Claim, hasSuspects bool, err error) {
 	if suspects {
 		limit.Events = 1
 	}
 	skipIDs := s.refusedDueIDs()
 	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimDue, limit,
-		s.frontier.withDue(namedArgs{"suspects": suspects, "max_attempts": s.opts.MaxAttempts, "skip_ids": skipIDs}),
+		s.frontier.withLane(lane, namedArgs{"suspects": suspects, "max_attempts": s.opts.MaxAttempts, "skip_ids": skipIDs}),
 		columns{"has_suspects": &hasSuspects})
 	if err != nil {
-		claim, err = s.claimWithoutRefused(ctx, limit, err, namedArgs{"new": false, "suspects": suspects, "skip_ids": skipIDs})
+		claim, err = s.claimWithoutRefused(ctx, limit, err, s.frontier.withLane(lane, namedArgs{"new": false, "suspects": suspects, "skip_ids": skipIDs}))
 		return claim, false, err
 	}
 	return result.Claim, hasSuspects, nil

@@ -292,7 +292,7 @@ func TestLostConnectionIsAnError(t *testing.T) {
 	s := through.scanner(defaults())
 	for name, statement := range map[string]func() error{
 		"fresh": func() error { _, _, err := s.ClaimNew(t.Context(), false, plenty); return err },
-		"due":   func() error { _, _, err := s.ClaimDue(t.Context(), false, plenty); return err },
+		"due":   func() error { _, _, err := s.ClaimDue(t.Context(), TimeLane, false, plenty); return err },
 		"mark": func() error {
 			_, err := s.Mark(t.Context(), []event.Mark{{Status: event.Published}})
 			return err

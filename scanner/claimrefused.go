@@ -22,7 +22,7 @@ func (s *Scanner) claimWithoutRefused(ctx context.Context, limit Limit, claimErr
 			Sequence int64
 		}](row)
 		return refusedEvent{operation: claiming, id: found.ID, sequence: found.Sequence}, err
-	}, s.statements.FindClaimable, s.frontier.withDue(args))
+	}, s.statements.FindClaimable, args)
 	if err != nil || len(candidates) == 0 {
 		return Claim{}, claimErr
 	}

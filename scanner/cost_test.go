@@ -69,6 +69,7 @@ func TestCostDoesNotGrow(t *testing.T) {
 		"published":               func(table *table, _ *Scanner, n int) { table.insert(n, with()...) },
 		"published with the key":  func(table *table, _ *Scanner, n int) { table.insert(n, with("ordering_key", "'busy'")...) },
 		"published at their time": func(table *table, _ *Scanner, n int) { table.insertDue(n, with("ordering_key", "'busy'")...) },
+		"published as bulk":       func(table *table, _ *Scanner, n int) { table.insert(n, with("bulk", "true")...) },
 		"scheduled": func(table *table, _ *Scanner, n int) {
 			table.insert(n, with("ordering_key", "'busy'", "available_at", "now() + interval '1 day'")...)
 		},

@@ -64,7 +64,7 @@ func TestLateCommitOfWhatWasDueIsClaimedWithoutAScan(t *testing.T) {
 				t.Fatal(err)
 			}
 			table.insert(1) // a new event with a notification must not hide the late ones
-			if _, state, err := s.ClaimNew(t.Context(), false, plenty); err != nil || state.NextDue == nil || *state.NextDue > 0 {
+			if _, state, err := s.ClaimNew(t.Context(), false, plenty); err != nil || len(state.DueLanes) == 0 {
 				t.Errorf("the next is due in %v after the commit, want now; %v", state.NextDue, err)
 			}
 			if claim := table.claimDue(s, false); len(claim.Events) != test.events {
@@ -85,7 +85,7 @@ func TestEventForTheYear9999HidesNothing(t *testing.T) {
 		t.Errorf("the next is due in %v", state.NextDue)
 	}
 	table.insertDue(1)
-	if _, state := table.claimNew(s, plenty); state.NextDue == nil || *state.NextDue > 0 {
+	if _, state := table.claimNew(s, plenty); len(state.DueLanes) == 0 {
 		t.Errorf("the next is due in %v, want now", state.NextDue)
 	}
 	if claim := table.claimDue(s, false); len(claim.Events) != 1 {

@@ -28,7 +28,7 @@ func (c columns) targets(rows pgx.Rows) []any {
 // claimResult is the result of a statement that claims events.
 type claimResult struct {
 	Claim
-	changedIDs      []uuid.UUID    // the events that were claimed, or have to wait for their time or their key
+	changedIDs      []uuid.UUID    // the events that were claimed, or have to wait for something else
 	highestSequence int64          // of these events
 	nextDue         *time.Duration // time until the first of those that wait for their time is due; nil if there is none
 }

@@ -30,7 +30,7 @@ type frontier struct {
 	nextSequence     int64                      // sequence number from which the next claim searches
 	oldest           int64                      // lowest sequence number in the index of new events, which also contains them while they are claimed
 	claimedEnd       int64                      // new events with this or a higher sequence number are probably not claimed yet
-	due              timePosition               // first position in the index of due events
+	due              lanePositions              // first position in each lane of the index of due events
 	openTransactions map[uint64]openTransaction // the transactions that may still be open, by their ids (xid)
 	polledAt         time.Time                  // when the last claim began that moved the frontier
 
@@ -44,6 +44,9 @@ type timePosition struct {
 	sequence int64
 }
 
+// lanePositions contains a position for each Lane.
+type lanePositions [len(laneNames)]timePosition
+
 // openTransaction says where to search for the events of a transaction after it has ended.
 type openTransaction struct {
 	lowestSequence int64     // lowest sequence number that its new events can have
@@ -54,12 +57,12 @@ type openTransaction struct {
 type poll struct {
 	now            time.Time
 	snapshot       snapshot
-	aboveXmax      int64        // number of open transactions that the snapshot does not list, because their ids are at or above its xmax
-	lastSequence   int64        // last sequence number that was assigned to an event; 0 if there is none
-	oldest         int64        // lowest sequence number in the index of new events; 0 if there is none
-	due            timePosition // first event in the index of due events; zero if there is none
-	highestChanged int64        // highest sequence number of the events that the claim changed; 0 if there are none
-	limited        bool         // whether the claim may have left events, because its limit was reached
+	aboveXmax      int64         // number of open transactions that the snapshot does not list, because their ids are at or above its xmax
+	lastSequence   int64         // last sequence number that was assigned to an event; 0 if there is none
+	oldest         int64         // lowest sequence number in the index of new events; 0 if there is none
+	due            lanePositions // first event in each lane of the index of due events; zero if there is none
+	highestChanged int64         // highest sequence number of the events that the claim changed; 0 if there are none
+	limited        bool          // whether the claim may have left events, because its limit was reached
 }
 
 // snapshot tells which transactions had ended at one moment. All transactions with an id below xmin had ended. All with an id at or above
@@ -95,9 +98,19 @@ func (f *frontier) withOpenTransactions(args namedArgs) namedArgs {
 	return args
 }
 
-// withDue adds the position to args from which to search the index of due events.
-func (f *frontier) withDue(args namedArgs) namedArgs {
-	args["due_from"], args["due_sequence"] = f.due.time, f.due.sequence
+// withLane adds a lane to args, with the position from which to search it.
+func (f *frontier) withLane(lane Lane, args namedArgs) namedArgs {
+	args["lane"], args["due_from"], args["due_sequence"] = laneNames[lane], f.due[lane].time, f.due[lane].sequence
+	return args
+}
+
+// withLanes adds all lanes to args, with the positions from which to search them.
+func (f *frontier) withLanes(args namedArgs) namedArgs {
+	times, sequences := make([]time.Time, len(f.due)), make([]int64, len(f.due))
+	for lane, position := range f.due {
+		times[lane], sequences[lane] = position.time, position.sequence
+	}
+	args["lanes"], args["due_froms"], args["due_sequences"] = laneNames[:], times, sequences
 	return args
 }
 
@@ -132,13 +145,18 @@ func (f *frontier) after(p *poll) frontier {
 		if p.limited {
 			next.nextSequence = p.highestChanged + 1
 		}
-		next.oldest, next.due = next.nextSequence, timePosition{time: p.now}
+		next.oldest = next.nextSequence
+		for lane := range next.due {
+			next.due[lane] = timePosition{time: p.now}
+		}
 	}
 	if p.oldest > 0 {
 		next.oldest = min(next.oldest, p.oldest)
 	}
-	if !p.due.time.IsZero() && p.due.time.Before(next.due.time) {
-		next.due = p.due
+	for lane, first := range p.due {
+		if !first.time.IsZero() && first.time.Before(next.due[lane].time) {
+			next.due[lane] = first
+		}
 	}
 	next.claimedEnd = max(next.nextSequence, p.highestChanged+1)
 	if !p.limited { // other relays have claimed the rest

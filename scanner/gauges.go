@@ -23,7 +23,7 @@ func (s *Scanner) ReadGauges(ctx context.Context) (g Gauges, err error) {
 	var published int64
 	f, held := s.sharedFrontier.Load(), s.sweep.counts()
 	g.KeysHeldByDead = held.keysHeldByDead
-	args := f.withDue(namedArgs{"max_counted": s.maxCounted, "oldest": f.oldest, "held": held.events, "held_since": held.oldest})
+	args := f.withLanes(namedArgs{"max_counted": s.maxCounted, "oldest": f.oldest, "held": held.events, "held_since": held.oldest})
 	err = s.query(ctx, s.statements.Gauges, args, func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()

@@ -47,8 +47,8 @@ type ExpiredEvent struct {
 const (
 	// maxExpired is the maximum number of events that one call of ExpireLeases takes over.
 	maxExpired = 2000
-	// maxSearchedDue is the number of due events among which it searches. Claims take the first ones, so later ones are not claimed.
-	maxSearchedDue = 50_000
+	// maxSearchedDue is the number of events in each lane among which it searches. Claims take the first ones, so later ones are not claimed.
+	maxSearchedDue = 10_000
 )
 
 // ExpireLeases takes over events whose lease has expired, because their relay died or was stopped. It returns these events, at most 2,000
@@ -84,7 +84,7 @@ func (s *Scanner) findExpired(ctx context.Context) ([]uuid.UUID, error) {
 	f := s.sharedFrontier.Load()
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	found, err := queryAll(ctx, s.query, rowToID, s.statements.FindExpired, f.withDue(namedArgs{
+	found, err := queryAll(ctx, s.query, rowToID, s.statements.FindExpired, f.withLanes(namedArgs{
 		"oldest": f.oldest, "end": f.claimedEnd, "max_searched": maxSearchedDue, "max_events": maxExpired, "skip_ids": skipIDs,
 	}))
 	if err != nil {

@@ -130,7 +130,7 @@ func TestExpiredLeaseIsDueAtOnce(t *testing.T) {
 		return len(expired) == 3
 	})
 	_, look := table.claimNew(alive, plenty)
-	if look.NextDue == nil || *look.NextDue > 0 {
+	if len(look.DueLanes) == 0 {
 		t.Errorf("the next is due in %v, want now", look.NextDue)
 	}
 	if claim := table.claimDue(alive, false); len(claim.Events) != 3 || claim.Events[0].Attempt != 2 {

@@ -124,13 +124,19 @@ func (t *table) claimNew(s *Scanner, limit Limit) (Claim, DatabaseState) {
 	return claim, look
 }
 
+// claimDue claims from the first lane that has due events.
 func (t *table) claimDue(s *Scanner, suspects bool) Claim {
 	t.tb.Helper()
-	claim, _, err := s.ClaimDue(t.tb.Context(), suspects, plenty)
-	if err != nil {
-		t.tb.Fatal(err)
+	for lane := range Lane(len(laneNames)) {
+		claim, _, err := s.ClaimDue(t.tb.Context(), lane, suspects, plenty)
+		if err != nil {
+			t.tb.Fatal(err)
+		}
+		if len(claim.Events)+len(claim.HeldKeys) > 0 {
+			return claim
+		}
 	}
-	return claim
+	return Claim{}
 }
 
 func (t *table) expireLeases(s *Scanner) []ExpiredEvent {

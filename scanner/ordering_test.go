@@ -164,7 +164,7 @@ func (l *sentLog) relayOnce(ctx context.Context, s *Scanner) error {
 	case 0, 1:
 		claim, _, err = s.ClaimNew(ctx, false, limit)
 	default:
-		claim, _, err = s.ClaimDue(ctx, false, limit)
+		claim, _, err = s.ClaimDue(ctx, Lane(rand.IntN(2)), false, limit)
 	}
 	if err != nil {
 		return err

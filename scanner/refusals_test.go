@@ -197,7 +197,7 @@ func TestRefusedClaimsHoldUpNoOthers(t *testing.T) {
 					var claim Claim
 					var err error
 					if due {
-						claim, _, err = s.ClaimDue(t.Context(), false, Limit{Events: 500, Bytes: plenty.Bytes})
+						claim, _, err = s.ClaimDue(t.Context(), TimeLane, false, Limit{Events: 500, Bytes: plenty.Bytes})
 					}
 					if !due || fromStart {
 						claim, _, err = s.ClaimNew(t.Context(), fromStart, Limit{Events: 500, Bytes: plenty.Bytes})

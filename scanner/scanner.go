@@ -46,6 +46,8 @@ type Scanner struct {
 	searchFromStart atomic.Bool  // whether SearchFromStart was called after the last claim
 	statsResetTime  atomic.Value // when PostgreSQL last reset its statistics, as text; it changes if the server crashes or is replaced
 
+	pauses         string      // the pauses that the last claim of new events has seen
+	lastResumed    pausedEvent // where the next call of ResumeEvents continues
 	candidateLimit candidateLimit
 	pruner         pruner
 	sweep          sweep

@@ -58,7 +58,8 @@ func (s *Scanner) Sweep(ctx context.Context) (released int, more bool, err error
 	for _, key := range keys {
 		s.sweep.lastKey = key.OrderingKey
 		counts.events += key.Events
-		if counts.oldest == nil || key.Oldest.Before(*counts.oldest) {
+		isDeliberate := key.NextWaitsFor == "resume" || key.NextWaitsFor == "capacity"
+		if !isDeliberate && (counts.oldest == nil || key.Oldest.Before(*counts.oldest)) {
 			counts.oldest = &key.Oldest
 		}
 		switch isDead := key.NextWaitsFor == "operator"; {

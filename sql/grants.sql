@@ -18,7 +18,7 @@ end $$;
 -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
 -- producers. They can't read events.
 grant usage on schema outbox to outbox_writer;
-grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key)
+grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk)
   on outbox.events to outbox_writer;
 grant execute on function outbox.uuid_v7, outbox.enqueue to outbox_writer;
 
@@ -27,7 +27,7 @@ grant execute on function outbox.uuid_v7, outbox.enqueue to outbox_writer;
 grant usage on schema outbox to outbox_relay;
 grant select, update, delete on outbox.events to outbox_relay;
 grant select on sequence outbox.events_sequence_seq to outbox_relay;
-grant select on outbox.schema_version to outbox_relay;
+grant select on outbox.schema_version, outbox.pauses to outbox_relay;
 grant select, insert, update, delete on outbox.relays to outbox_relay; -- the relay saves its reports there
 grant select, insert, update, delete on outbox.bookmarks to outbox_relay;
 grant execute on function outbox.extend_timeline, outbox.search_start, outbox.next_of_key, outbox.must_wait, outbox.release to outbox_relay;
@@ -36,10 +36,10 @@ grant execute on function outbox.extend_timeline, outbox.search_start, outbox.ne
 -- the schema's owner.
 grant usage on schema outbox to outbox_operator;
 grant select on outbox.events to outbox_operator;
-grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key)
+grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk)
   on outbox.events to outbox_operator;
-grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks to outbox_operator;
-grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.redeliver, outbox.discard, outbox.search_start, outbox.next_of_key
+grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks, outbox.pauses to outbox_operator;
+grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume, outbox.search_start, outbox.next_of_key
   to outbox_operator;
 
 -- For consumers. They record in the inbox which events they have handled, and prune the inbox.

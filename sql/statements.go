@@ -28,6 +28,8 @@ type Statements struct {
 	RetryWaiting     string
 	Release          string
 	Sweep            string
+	FindResumable    string
+	ResumeEvents     string
 	MoveBookmarks    string
 	Prune            string
 	FindPrunable     string

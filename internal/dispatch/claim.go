@@ -41,41 +41,59 @@ func (d *dispatcher) claimNew(ctx context.Context, fullScan bool, limit scanner.
 	return claim, state, timeout.adjust(ctx, d.opts.Lease, err)
 }
 
-// publishDue claims and publishes retries and scheduled events that are due. A suspect is an event that may have crashed the relays that
-// claimed it before. It is published alone, so that it can't harm other events. So publishDue waits until no event is in flight before it
-// claims a suspect, and again afterwards. If that takes longer than suspectTimeout, it goes on anyway, but pauses before the next suspect.
-func (d *dispatcher) publishDue(ctx, drainCtx context.Context) error {
-	n, hasSuspects, err := d.claimDue(ctx, drainCtx, false)
-	if began := time.Now(); hasSuspects && !began.Before(d.nextSuspectAt) {
-		alone := d.window.awaitEmpty(ctx, suspectTimeout)
-		if n, _, err = d.claimDue(ctx, drainCtx, true); n > 0 {
-			alone = d.window.awaitEmpty(ctx, suspectTimeout) && alone
-		}
-		if !alone {
-			d.nextSuspectAt = time.Now().Add(suspectPauseFactor * time.Since(began))
-		}
+// publishDue claims and publishes due events of one lane, and schedules a poll for the next ones. If the lane has used up its share of the
+// window, it does nothing; then the mark of the lane's events requests a poll.
+func (d *dispatcher) publishDue(ctx, drainCtx context.Context, lane scanner.Lane) error {
+	if _, ok := d.window.roomInLane(lane); !ok {
+		return nil
 	}
-	d.schedule.nextDue = time.Now() // because there may be more due events
-	if n == 0 {
-		d.schedule.nextDue = d.schedule.nextDue.Add(dueRetryInterval)
+	claim, hasSuspects, err := d.claimDue(ctx, drainCtx, lane, false)
+	if hasSuspects && !time.Now().Before(d.nextSuspectAt) {
+		claim, err = d.publishSuspect(ctx, drainCtx, lane)
+	}
+	switch found := len(claim.Events)+len(claim.HeldKeys) > 0; {
+	case claim.More, found && lane != scanner.ClaimLane: // the other lanes may have events that are due later
+		d.schedule.pollWithin(0)
+	case !found, hasSuspects:
+		d.schedule.pollWithin(dueRetryInterval)
 	}
 	return err
 }
 
-// claimDue claims and publishes due events: a single suspect if suspects is true, otherwise no suspects. n is the number of events that it
-// has claimed or held.
-func (d *dispatcher) claimDue(ctx, drainCtx context.Context, suspects bool) (n int, hasSuspects bool, err error) {
-	limit, ok := d.window.awaitRoom(ctx, d.opts.BatchSize)
-	if !ok {
-		return 0, false, nil
+// publishSuspect publishes one suspect alone, so that it can't harm other events. It waits until no event is in flight before it claims the
+// suspect, and again afterwards. If that takes longer than suspectTimeout, it goes on anyway, but pauses before the next suspect.
+func (d *dispatcher) publishSuspect(ctx, drainCtx context.Context, lane scanner.Lane) (scanner.Claim, error) {
+	began := time.Now()
+	alone := d.window.awaitEmpty(ctx, suspectTimeout)
+	claim, _, err := d.claimDue(ctx, drainCtx, lane, true)
+	if len(claim.Events) > 0 {
+		alone = d.window.awaitEmpty(ctx, suspectTimeout) && alone
 	}
+	if !alone {
+		d.nextSuspectAt = time.Now().Add(suspectPauseFactor * time.Since(began))
+	}
+	return claim, err
+}
+
+// claimDue claims and publishes due events of one lane: a single suspect if suspects is true, otherwise no suspects.
+func (d *dispatcher) claimDue(ctx, drainCtx context.Context, lane scanner.Lane, suspects bool) (claim scanner.Claim, hasSuspects bool, err error) {
+	limit, hasRoom := d.window.awaitRoom(ctx, d.opts.BatchSize)
+	share, hasShare := d.window.roomInLane(lane)
+	if !hasRoom || !hasShare {
+		return claim, false, nil
+	}
+	limit = scanner.Limit{Events: min(limit.Events, share.Events), Bytes: min(limit.Bytes, share.Bytes)}
 	claimCtx, cancel := context.WithTimeout(drainCtx, d.claimTimeout.duration(d.opts.Lease))
 	defer cancel()
-	claim, hasSuspects, err := d.table.Outbox.ClaimDue(claimCtx, suspects, limit)
+	claim, hasSuspects, err = d.table.Outbox.ClaimDue(claimCtx, lane, suspects, limit)
 	if err = d.claimTimeout.adjust(claimCtx, d.opts.Lease, err); err == nil {
-		d.publish(ctx, drainCtx, claim, ReasonDue)
+		reason := ReasonDue
+		if lane == scanner.CapacityLane {
+			reason = ReasonBulk
+		}
+		d.publish(ctx, drainCtx, claim, lane, reason)
 	}
-	return len(claim.Events) + len(claim.HeldKeys), hasSuspects, err
+	return claim, hasSuspects, err
 }
 
 // claimTimeout is a timeout for claims that doubles each time a claim times out. Full scans have a claimTimeout of their own. If they

@@ -101,15 +101,18 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 		return claim, state, err
 	}
 	d.schedule.recordPoll(began, claim, state)
-	d.publish(ctx, drainCtx, claim, wake.reason)
+	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason) // like those of this lane, new events may use the whole window
 	if _, writersNotify := d.listener.WritersNotify(); writersNotify && wake.isScanAfterSleep() && len(claim.Events) > 0 {
 		d.unnotified += len(claim.Events)
 		if d.graceEnded == nil {
 			d.graceEnded = time.After(notificationGrace)
 		}
 	}
-	if state.NextDue != nil && *state.NextDue <= 0 {
-		if err := d.publishDue(ctx, drainCtx); err != nil {
+	if state.MayResume {
+		signal(d.mayResume)
+	}
+	for _, lane := range state.DueLanes {
+		if err := d.publishDue(ctx, drainCtx, lane); err != nil {
 			return claim, state, err
 		}
 	}
@@ -123,7 +126,7 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 // publish sends the events of a claim to RabbitMQ without waiting for the confirms. If ctx is done first, the remaining events have the
 // outcome Unsent. For each batch, publish starts a goroutine that waits for the confirms until drainCtx is done. If events have ordering
 // keys, the claim is divided into several batches, so that events with the same key can be sent one after another.
-func (d *dispatcher) publish(ctx, drainCtx context.Context, claim scanner.Claim, reason Reason) {
+func (d *dispatcher) publish(ctx, drainCtx context.Context, claim scanner.Claim, lane scanner.Lane, reason Reason) {
 	d.finished.add(claim.HeldKeys...)
 	if len(claim.Events) == 0 {
 		return
@@ -135,7 +138,7 @@ func (d *dispatcher) publish(ctx, drainCtx context.Context, claim scanner.Claim,
 	started := make([]*batch, len(runs))
 	// Add all batches to the window before sending the first. Sending may take long, and only the leases of batches in the window are renewed.
 	for i, run := range runs {
-		started[i] = &batch{claim: scanner.Claim{ID: claim.ID, Events: run.events}, reason: reason, leaseRenewedAt: time.Now()}
+		started[i] = &batch{claim: scanner.Claim{ID: claim.ID, Events: run.events}, lane: lane, reason: reason, leaseRenewedAt: time.Now()}
 		d.window.add(started[i])
 	}
 	for i, run := range runs {

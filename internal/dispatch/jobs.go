@@ -16,6 +16,7 @@ func (r *Relay) jobs() []periodic.Job {
 		{Delay: r.sweepInterval(), Run: r.sweep},
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
+		{Delay: never, Wake: r.mayResume, Run: r.resumeEvents},
 		r.pruneJob(),
 		r.reportJob(),
 	}

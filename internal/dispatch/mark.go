@@ -7,6 +7,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/failpoint"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 // markSize limits the statements that write outcomes: once a statement has this many events, no further batch is added to it.
@@ -45,6 +46,9 @@ func (r *Relay) mark(ctx context.Context, confirmed <-chan *batch) (unmarked int
 		}
 		for _, b := range batches {
 			r.window.remove(b)
+			if _, hasRoom := r.window.roomInLane(b.lane); hasRoom && b.lane != scanner.ClaimLane {
+				r.requestPoll()
+			}
 		}
 		r.window.updateGauge(r.opts.Metrics.InFlight)
 	}
@@ -87,10 +91,7 @@ func (r *Relay) markBatches(ctx context.Context, batches []*batch, markRetry *op
 
 // requestPoll makes the dispatcher poll the table at once, or after the current poll if there is one.
 func (r *Relay) requestPoll() {
-	select {
-	case r.pollNow <- struct{}{}:
-	default:
-	}
+	signal(r.pollNow)
 }
 
 // recordMarked updates the metrics, the traces and the log after the outcomes of batches were written to the table. lost is the number of
@@ -184,9 +185,10 @@ func (r *Relay) logLate(b *batch, marks []event.Mark) {
 }
 
 // delay returns how long the event waited for a relay and for RabbitMQ. A relay that is notified or awake claims an event as soon as its
-// transaction has committed. So the time before that claim was spent in the transaction, and does not count.
+// transaction has committed. So the time before that claim was spent in the transaction, and does not count. Nor does it count for bulk
+// events, which are meant to wait.
 func (b *batch) delay(e *event.Event) time.Duration {
-	if b.reason == ReasonNotify || b.reason == ReasonPoll {
+	if b.reason == ReasonNotify || b.reason == ReasonPoll || b.reason == ReasonBulk {
 		return b.confirmedAt.Sub(e.ClaimedAt)
 	}
 	return e.LagAt(b.confirmedAt)

@@ -61,7 +61,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	reg.MustRegister(m.InFlight, m.DeliveryLag)
 	for _, reason := range reasons {
 		m.DeliveryLag.WithLabelValues(string(reason))
-		if reason != ReasonPoll && reason != ReasonBacklog { // these polls are no wake-ups, because the relay was awake
+		if reason != ReasonPoll && reason != ReasonBacklog && reason != ReasonBulk { // these polls are no wake-ups, because the relay was awake
 			m.Wakeups.WithLabelValues(string(reason))
 		}
 		m.EventsClaimed.WithLabelValues(string(reason))

@@ -101,10 +101,7 @@ func (f *finishedKeys) add(keys ...string) {
 	for _, key := range keys {
 		f.keys[key] = struct{}{}
 	}
-	select {
-	case f.added <- struct{}{}:
-	default:
-	}
+	signal(f.added)
 }
 
 // addKeysOf adds the ordering keys of events that have any.

@@ -45,14 +45,16 @@ type Outbox interface {
 	// ClaimNew claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
 	// searched, or at the lowest sequence number if fromStart is true.
 	ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
-	// ClaimDue claims retries and scheduled events that are due: a single suspect if suspects is true, and otherwise no suspects.
-	ClaimDue(ctx context.Context, suspects bool, limit scanner.Limit) (claim scanner.Claim, hasSuspects bool, err error)
+	// ClaimDue claims the due events of a lane: a single suspect if suspects is true, and otherwise no suspects.
+	ClaimDue(ctx context.Context, lane scanner.Lane, suspects bool, limit scanner.Limit) (claim scanner.Claim, hasSuspects bool, err error)
 
 	// Mark writes the outcomes of events to the table. unmarked contains the ids of events whose outcome was not written, each with the
 	// reason.
 	Mark(ctx context.Context, marks []event.Mark) (unmarked map[uuid.UUID]error, err error)
 	// RetryWaiting makes events due now that wait for a destination, and returns their number.
 	RetryWaiting(ctx context.Context, filter event.WaitingFilter) (int, error)
+	// ResumeEvents makes some of the events due whose pause has ended.
+	ResumeEvents(ctx context.Context) (resumed int, more bool, err error)
 }
 
 // Table contains the operations on the outbox table, grouped by the part of the relay that uses them. A scanner.Scanner provides them all.
@@ -133,6 +135,7 @@ type Relay struct {
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
 	scanInterval atomic.Int64  // in nanoseconds
+	mayResume    chan struct{} // receives a value when events may wait for a pause that has ended
 	pollNow      chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
 	reportNow    chan struct{} // makes the relay save a report at once
 
@@ -150,7 +153,7 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), takeover: takeoverGuard{lease: opts.Lease},
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
+		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))
 	return r
@@ -213,3 +216,11 @@ func (noListener) RequestNotifications(bool)          {}
 func (noListener) WritersNotify() (uint64, bool)      { return 0, false }
 func (noListener) NotifyOthers(context.Context) error { return nil }
 func (noListener) RoundTrip() (time.Duration, bool)   { return 0, false }
+
+// signal sends a value to a channel of capacity 1, unless it already contains one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

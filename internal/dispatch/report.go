@@ -39,10 +39,7 @@ func (r *Relay) reportJob() periodic.Job {
 
 // requestReport makes the relay save a report at once. It does not block.
 func (r *Relay) requestReport() {
-	select {
-	case r.reportNow <- struct{}{}:
-	default:
-	}
+	signal(r.reportNow)
 }
 
 // Report returns a report about the last 24 hours. It contains the number of published events for each reason to poll the table and for

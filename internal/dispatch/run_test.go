@@ -22,6 +22,7 @@ import (
 type fakes struct {
 	mu      sync.Mutex
 	pending []event.Event
+	bulk    int // number of bulk events that wait
 	claims  int
 	marked  []event.Mark
 
@@ -76,16 +77,22 @@ func (f *fakes) ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limi
 		c = scanner.Claim{ID: uuid.New(), Events: f.pending[:n], More: n == limit.Events}
 		f.pending = f.pending[n:]
 		if len(f.suspects) > 0 {
-			l.NextDue = new(time.Duration)
+			l.DueLanes = append(l.DueLanes, scanner.ClaimLane)
+		}
+		if f.bulk > 0 {
+			l.DueLanes = append(l.DueLanes, scanner.CapacityLane)
 		}
 	})
 	return c, l, err
 }
 
-func (f *fakes) ClaimDue(_ context.Context, suspects bool, _ scanner.Limit) (c scanner.Claim, hasSuspects bool, _ error) {
+func (f *fakes) ClaimDue(_ context.Context, lane scanner.Lane, suspects bool, limit scanner.Limit) (c scanner.Claim, hasSuspects bool, _ error) {
 	f.locked(func() {
-		if hasSuspects = len(f.suspects) > 0; hasSuspects && suspects {
-			c, f.suspects = scanner.Claim{ID: uuid.New(), Events: f.suspects[:1]}, f.suspects[1:]
+		if lane == scanner.CapacityLane {
+			c = scanner.Claim{ID: uuid.New(), Events: make([]event.Event, min(limit.Events, f.bulk)), More: true}
+			f.bulk -= len(c.Events)
+		} else if hasSuspects = len(f.suspects) > 0; hasSuspects && suspects {
+			c, f.suspects = scanner.Claim{ID: uuid.New(), Events: f.suspects[:1], More: true}, f.suspects[1:]
 		}
 	})
 	return c, hasSuspects, nil
@@ -115,6 +122,8 @@ func (f *fakes) Release(_ context.Context, keys []string) (int, error) {
 }
 
 func (f *fakes) Sweep(context.Context) (int, bool, error) { return 0, false, nil }
+
+func (f *fakes) ResumeEvents(context.Context) (int, bool, error) { return 0, false, nil }
 
 func (f *fakes) MoveBookmarks(context.Context) error { return nil }
 

@@ -66,6 +66,13 @@ func (s *schedule) hasDueEvents(now time.Time) bool {
 	return !s.nextDue.IsZero() && !now.Before(s.nextDue)
 }
 
+// pollWithin lets the next poll begin after at most this time, because events may be due then.
+func (s *schedule) pollWithin(wait time.Duration) {
+	if at := time.Now().Add(wait); s.nextDue.IsZero() || at.Before(s.nextDue) {
+		s.nextDue = at
+	}
+}
+
 // recordPoll updates the schedule after a poll. claim and state are the results of this poll.
 func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state scanner.DatabaseState) {
 	s.polledAt = startedAt

@@ -19,10 +19,11 @@ const (
 	ReasonReconnect Reason = "reconnect" // the connection to PostgreSQL or RabbitMQ was lost, and works again
 	ReasonPoll      Reason = "poll"      // the relay was busy, and a busy relay polls all the time instead of waiting for notifications
 	ReasonBacklog   Reason = "backlog"   // the last poll could not claim all events, because there were too many or too many were in flight
+	ReasonBulk      Reason = "bulk"      // there was room for bulk events, or for those of a large redelivery or an ended pause
 )
 
 // reasons contains each Reason, for the label values of the metrics.
-var reasons = [...]Reason{ReasonStart, ReasonNotify, ReasonScan, ReasonDue, ReasonReconnect, ReasonPoll, ReasonBacklog}
+var reasons = [...]Reason{ReasonStart, ReasonNotify, ReasonScan, ReasonDue, ReasonReconnect, ReasonPoll, ReasonBacklog, ReasonBulk}
 
 // wakeUp describes why the dispatcher polls the table.
 type wakeUp struct {

@@ -15,6 +15,7 @@ import (
 // batch contains events that were claimed together, while they are in flight: from the claim until their outcomes are written to the table.
 type batch struct {
 	claim          scanner.Claim
+	lane           scanner.Lane    // the lane whose share of the window the events use
 	reason         Reason          // why the relay polled the table when it claimed the events
 	outcomes       []event.Outcome // in the order of the events; nil until all are known
 	sentAt         time.Time       // when the relay began to send the events
@@ -28,14 +29,18 @@ type window struct {
 	maxBytes  int64 // maximum size of their payloads and headers; a single event may be larger
 
 	mu      sync.Mutex
-	events  int                 // number of events in flight
-	bytes   int64               // size of their payloads and headers
-	batches map[*batch]struct{} // the batches in flight
-	removed chan struct{}       // receives a value after a batch was removed
+	events  int                            // number of events in flight
+	bytes   int64                          // size of their payloads and headers
+	batches map[*batch]struct{}            // the batches in flight
+	byLane  map[scanner.Lane]scanner.Limit // number and size of the events in flight from each lane
+	removed chan struct{}                  // receives a value after a batch was removed
 }
 
 func newWindow(maxEvents int, maxBytes int64) *window {
-	return &window{maxEvents: maxEvents, maxBytes: maxBytes, batches: map[*batch]struct{}{}, removed: make(chan struct{}, 1)}
+	return &window{
+		maxEvents: maxEvents, maxBytes: maxBytes, batches: map[*batch]struct{}{}, removed: make(chan struct{}, 1),
+		byLane: map[scanner.Lane]scanner.Limit{},
+	}
 }
 
 // awaitRoom waits until there is room for another event in flight, and returns the limit for the next claim, which is at most batchSize
@@ -47,6 +52,29 @@ func (w *window) awaitRoom(ctx context.Context, batchSize int) (scanner.Limit, b
 		return limit.Events > 0 && limit.Bytes > 0
 	})
 	return limit, ok
+}
+
+// laneShare limits each lane but the ClaimLane to this part of the window: a fifth. A live event waits in RabbitMQ behind all events that
+// are in flight, so a crowd of due events must not fill the window.
+const laneShare = 5
+
+// roomInLane returns the limit for the next claim in a lane. That is half of its share, so that one half can be claimed while RabbitMQ
+// confirms the other. ok is false if there is less room.
+func (w *window) roomInLane(lane scanner.Lane) (limit scanner.Limit, ok bool) {
+	if lane == scanner.ClaimLane {
+		return scanner.Limit{Events: w.maxEvents, Bytes: w.maxBytes}, true
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	half := scanner.Limit{Events: max(w.maxEvents/laneShare/2, 1), Bytes: max(w.maxBytes/laneShare/2, 1)}
+	return half, w.byLane[lane].Events <= half.Events && w.byLane[lane].Bytes <= half.Bytes
+}
+
+// count adds to the number and the size of the events in flight. The caller holds w.mu.
+func (w *window) count(lane scanner.Lane, events int, bytes int64) {
+	w.events += events
+	w.bytes += bytes
+	w.byLane[lane] = scanner.Limit{Events: w.byLane[lane].Events + events, Bytes: w.byLane[lane].Bytes + bytes}
 }
 
 // isFull reports whether the limit is reached, so that events have to be marked before others can be claimed.
@@ -85,8 +113,7 @@ func (w *window) add(b *batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.batches[b] = struct{}{}
-	w.events += len(b.claim.Events)
-	w.bytes += b.size()
+	w.count(b.lane, len(b.claim.Events), b.size())
 }
 
 // remove removes a batch whose events are no longer in flight.
@@ -94,12 +121,8 @@ func (w *window) remove(b *batch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.batches, b)
-	w.events -= len(b.claim.Events)
-	w.bytes -= b.size()
-	select {
-	case w.removed <- struct{}{}:
-	default:
-	}
+	w.count(b.lane, -len(b.claim.Events), -b.size())
+	signal(w.removed)
 }
 
 // updateGauge sets gauge to the number of events in flight. It does so under the lock, because a concurrent call could otherwise replace the

@@ -113,3 +113,32 @@ func (w *window) inFlight() int {
 	defer w.mu.Unlock()
 	return w.events
 }
+
+// No confirm comes, so each claimed event stays in flight.
+func TestBulkLeavesRoomForLiveEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), bulk: 1000, mute: true}
+		stop := run(t, f)
+		defer stop()
+		time.Sleep(time.Minute)
+		f.locked(func() { f.pending = make([]event.Event, 30) })
+		time.Sleep(2 * time.Second)
+		f.locked(func() {
+			if f.bulk != 1000-40/laneShare || len(f.pending) > 0 || f.claims > 200 {
+				t.Errorf("%d bulk events and %d live ones are left after %d polls", f.bulk, len(f.pending), f.claims)
+			}
+		})
+	})
+}
+
+func TestBulkDoesNotStarve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), pending: make([]event.Event, 1000), bulk: 1000, mute: true}
+		stop := run(t, f)
+		defer stop()
+		synctest.Wait()
+		if f.bulk == 1000 {
+			t.Error("a backlog of live events has left no room for bulk")
+		}
+	})
+}

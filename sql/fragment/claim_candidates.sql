@@ -1,11 +1,16 @@
 {{- /* The common part of the statements that claim events. Before it, a statement selects and locks rows as "candidates", with the columns
        of candidate_columns.sql, in the order in which it wants them. This part changes as many of them as @max_bytes allows, but at least
        one, and returns them as "changed". Each is either claimed, or has to wait; then must_wait_for says for what:
-         time   the producer has set available_at, and that time has not come
-         key    an earlier event with the same ordering key is unfinished, and is not part of this claim
+         time     the producer has set available_at, and that time has not come
+         resume   its type or the whole outbox is paused
+         key      an earlier event with the same ordering key is unfinished, and is not part of this claim
        age is the number of seconds since the event could first be sent. It is negative for an event that has to wait for its time. */ -}}
-within_limit as materialized (
-  select tid, id, ordering_key, available_at > greatest(created_at, clock_timestamp()) as is_early
+paused as materialized (
+  select array_agg(event_type) as types from {{.schema}}.pauses
+), within_limit as materialized (
+  select tid, id, ordering_key,
+         case when available_at > greatest(created_at, clock_timestamp()) then 'time'
+              when (select types from paused) && array['', event_type::text] then 'resume' end as obstacle
   from (select *, row_number() over w as n, sum(bytes) over w as total from candidates window w as (rows unbounded preceding)) running_total
   where total <= @max_bytes or n = 1
 ), changed as (
@@ -15,15 +20,17 @@ within_limit as materialized (
       claim_id = case when must_wait_for is null then @claim_id::uuid end,
       claim_expires_at = case when must_wait_for is null then clock_timestamp() + @lease::interval end,
       waits_for = coalesce(must_wait_for, waits_for),
-      waits_on = case must_wait_for when 'key' then e.ordering_key else waits_on end,
+      waits_on = case must_wait_for when 'key' then e.ordering_key
+                                    when 'resume' then case when (select types from paused) @> array[e.event_type::text] then e.event_type::text else '' end
+                                    else waits_on end,
       held_at = coalesce(held_at, case must_wait_for when 'key' then now() end),
       due_at = case must_wait_for when 'time' then available_at else due_at end,
       ordered_from = case when must_wait_for = 'time' and available_at > clock_timestamp() + interval '{{.clock_tolerance}}' or ordered_from > available_at
                           then available_at else ordered_from end
   from (select tid,
-               case when is_early then 'time'
+               case when obstacle is not null then obstacle
                     when ordering_key <> '' and id = any ((select {{.schema}}.must_wait(array_agg(id), array_agg(ordering_key::text))
-                                                           from within_limit where ordering_key <> '' and not is_early)::uuid[]) then 'key'
+                                                           from within_limit where ordering_key <> '' and obstacle is null)::uuid[]) then 'key'
                end as must_wait_for
         from within_limit offset 0) decided
   where e.ctid = decided.tid

@@ -42,9 +42,12 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object chec
 --
 -- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
 --   relay         it is new, and the next claim takes it
---   time          until available_at: it is scheduled, or is retried, redelivered or released
+--   claim         it was released, handed back or taken over, and the next claim takes it
+--   time          until available_at: it is scheduled, or is retried or redelivered
+--   capacity      until live events leave room for it: it is bulk, or one of many that were redelivered or resumed
 --   destination   until the destination in waits_on accepts messages again, or until available_at
 --   key           until the earlier events with the ordering key in waits_on are finished; such an event is called held
+--   resume        until the pause of the event type in waits_on ends
 --   operator      it is DEAD
 --   nothing       it is finished: PUBLISHED or DISCARDED
 -- A claim changes status, but neither waits_for nor another indexed column. So it is a HOT update if the page has room for it.
@@ -63,6 +66,7 @@ create table {{.schema}}.events (
   rang               boolean     not null default (
     pg_catalog.pg_current_xact_id() is null
     or not (pg_catalog.pg_try_advisory_lock({{.doorbell}}) and pg_catalog.pg_advisory_unlock({{.doorbell}}))),
+  bulk               boolean     default false,
   nacked             boolean     not null default false,
   skipped            boolean     not null default false,
   lease_expiries     integer     not null default 0,
@@ -108,6 +112,7 @@ create table {{.schema}}.events (
 
 comment on column {{.schema}}.events.attempts is 'number of attempts to publish the event, without those that ended because of an outage or a shutdown';
 comment on column {{.schema}}.events.rang is 'whether a relay slept when the event was inserted, and was notified';
+comment on column {{.schema}}.events.bulk is 'whether the event gives way to others, as those of a backfill should; null means false';
 comment on column {{.schema}}.events.nacked is 'whether a queue has rejected the event (basic.nack)';
 comment on column {{.schema}}.events.skipped is 'whether the event is DEAD, and later ones with its ordering_key go on without it (--after-dead=continue)';
 comment on column {{.schema}}.events.lease_expiries is 'number of claims that expired without an outcome, because the relay died or was stopped';
@@ -120,37 +125,47 @@ comment on column {{.schema}}.events.claimed_at is 'when the event was claimed b
 comment on column {{.schema}}.events.first_published_at is 'when the event was first PUBLISHED, if it has been redelivered since';
 comment on column {{.schema}}.events.finished_at is 'when the event became PUBLISHED or DISCARDED; the retention counts from here';
 comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
-comment on column {{.schema}}.events.waits_for is 'relay, time, destination, key, operator or nothing; while the event is PUBLISHING, what it waited for before';
-comment on column {{.schema}}.events.waits_on is 'the destination or the ordering key that the event waits for; otherwise null';
+comment on column {{.schema}}.events.waits_for is 'relay, claim, time, capacity, destination, key, resume, operator or nothing; while the event is PUBLISHING, what it waited for before';
+comment on column {{.schema}}.events.waits_on is 'the destination, the ordering key or the paused event type that the event waits for; otherwise null';
 comment on column {{.schema}}.events.ordering_key is 'the event is published after all earlier events with the same key; null or empty: it waits for none';
 comment on column {{.schema}}.events.redeliver_to_queue is 'the only queue that gets the event, because an operator has redelivered it to this queue; null when it is PUBLISHED';
-comment on column {{.schema}}.events.wake is 'why the relay that published the event looked for events: notify, scan, due, start, reconnect, poll or backlog (docs/logs.md)';
+comment on column {{.schema}}.events.wake is 'why the relay that published the event looked for events: notify, scan, due, start, reconnect, poll, backlog or bulk (docs/logs.md)';
 comment on column {{.schema}}.events.timeline is 'failed attempts, redeliveries and the discard, oldest first; null if there are none';
 
 -- Each index costs every INSERT a little, even if the event does not enter it. So all rare states share events_parked: it contains the
--- events that wait for a destination, a key or an operator, and DISCARDED ones.
+-- events that wait for a destination, a key, a resume or an operator, and DISCARDED ones.
 create index events_new on {{.schema}}.events (sequence) where waits_for = 'relay';
-create index events_due on {{.schema}}.events (available_at, sequence) where waits_for in ('time', 'destination');
-create index events_parked on {{.schema}}.events (waits_for, waits_on, sequence) where waits_for not in ('relay', 'time') and published_at is null;
+create index events_due on {{.schema}}.events (waits_for, available_at, sequence) where waits_for in ('claim', 'time', 'destination', 'capacity');
+create index events_parked on {{.schema}}.events (waits_for, waits_on, sequence)
+  where waits_for in ('destination', 'key', 'resume', 'operator', 'nothing') and published_at is null;
 create index events_by_key on {{.schema}}.events (ordering_key, ordered_from, sequence) where ordering_key <> '' and finished_at is null and not skipped;
 create index events_finished on {{.schema}}.events (finished_at, sequence) where finished_at is not null;
 
--- Lets a scheduled event wait for its time from the start, so that a million of them are not in the way of new events. If triggers are
--- disabled, the first claim that meets the event does the same. An event that is due within {{.clock_tolerance}} stays new, and keeps its
+-- Lets scheduled and bulk events wait apart from the start, so that a million of them are not in the way of new events. If triggers are
+-- disabled, the first claim that meets a scheduled event moves it, and bulk has no effect.
+--
+-- An event that is due within {{.clock_tolerance}} stays new, and keeps its
 -- place among the events of its ordering key, because a producer's "now" may be that far ahead of the database's.
 create function {{.schema}}.schedule() returns trigger language plpgsql as $$
 begin
-  if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() and new.waits_for operator(pg_catalog.=) 'relay' then
+  if new.waits_for operator(pg_catalog.<>) 'relay' then -- the row comes from a dump
+    return new;
+  end if;
+  if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
     new.due_at := new.available_at;
     if new.available_at operator(pg_catalog.>) (pg_catalog.clock_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}') then
       new.waits_for := 'time';
       new.ordered_from := new.available_at;
     end if;
   end if;
+  if new.bulk then
+    new.waits_for := 'capacity';
+    new.available_at := greatest(new.available_at, pg_catalog.clock_timestamp()); -- relays do not search the past
+  end if;
   return new;
 end $$;
 create trigger events_schedule before insert on {{.schema}}.events
-  for each row when (new.available_at > new.created_at) execute function {{.schema}}.schedule();
+  for each row when (new.available_at > new.created_at or new.bulk) execute function {{.schema}}.schedule();
 
 -- Makes waits_for follow the status after an UPDATE by hand, because otherwise no relay would find the event. The statements of the relay
 -- set both. Inserts are not checked, because producers have no right to set the status (docs/setup.md).
@@ -205,7 +220,8 @@ create function {{.schema}}.enqueue(
   available_at   timestamptz default null,
   id             uuid        default null,
   content_type   text        default null,
-  ordering_key   text        default null
+  ordering_key   text        default null,
+  bulk           boolean     default false
 ) returns uuid
 language plpgsql
 as $$
@@ -213,10 +229,11 @@ declare
   event_id pg_catalog.uuid := coalesce(id, {{.schema}}.uuid_v7());
 begin
   insert into {{.schema}}.events
-    (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key)
+    (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key, bulk)
   values
     (event_id, enqueue.aggregate_type, enqueue.aggregate_id, enqueue.event_type, enqueue.payload, enqueue.headers,
-     enqueue.routing_key, enqueue.exchange, coalesce(enqueue.available_at, pg_catalog.now()), enqueue.content_type, enqueue.ordering_key);
+     enqueue.routing_key, enqueue.exchange, coalesce(enqueue.available_at, pg_catalog.now()), enqueue.content_type, enqueue.ordering_key,
+     enqueue.bulk);
   return event_id;
 end $$;
 
@@ -326,7 +343,8 @@ begin
   if held is not null then
     perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
     as_of := clock_timestamp();
-    update only {{.schema}}.events set waits_for = 'time', waits_on = null, available_at = greatest(available_at, as_of)
+    update only {{.schema}}.events
+    set waits_for = case when bulk then 'capacity' else 'claim' end, waits_on = null, available_at = greatest(available_at, as_of)
     where id = any (held) and waits_for = 'key';
     get diagnostics released = row_count;
   end if;
@@ -341,14 +359,16 @@ end $$;
 create table {{.schema}}.audit (
   id        bigint      not null generated always as identity primary key,
   at        timestamptz not null default clock_timestamp(),
-  action    text        not null check (action in ('redeliver', 'discard')),
+  action    text        not null check (action in ('redeliver', 'discard', 'pause', 'resume')),
   db_user   text        not null default session_user,
   os_user   text,
   reason    text        not null,
   queue     varchar(255),
+  event_type text,
   event_ids uuid[]      not null
 );
 comment on column {{.schema}}.audit.os_user is 'the user on the client''s machine, as the client claims; only db_user is verified';
+comment on column {{.schema}}.audit.event_type is 'the type that was paused or resumed; null: the whole outbox, or another action';
 comment on column {{.schema}}.audit.queue is 'the only queue that the events were redelivered to; null: all queues that are bound for them';
 
 -- Returns the timeline of an event with one more entry. It keeps the last 20 entries. Entries are numbered from 1 in "n", so the "n" of the
@@ -383,6 +403,10 @@ begin
   end if;
 end $$;
 
+-- Notifies the relays at the commit, as the trigger events_doorbell does for inserts.
+create function {{.schema}}.wake_relays() returns void language sql
+as $$ select pg_notify({{.schema_literal}}, '') where pg_notification_queue_usage() < 0.25 $$;
+
 -- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
 -- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
 -- again. This works for events that are PUBLISHED, FAILED or DEAD, and for events that a producer has scheduled for 'infinity', but not for events
@@ -406,7 +430,7 @@ begin
   if octet_length(queue) not between 1 and 255 then
     raise exception 'the name of a queue has 1 to 255 bytes; for all queues, give null' using errcode = 'invalid_parameter_value';
   end if;
-  perform pg_notify({{.schema_literal}}, ''); -- because the trigger events_doorbell fires only for INSERT
+  perform {{.schema}}.wake_relays();
   perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
   began := clock_timestamp();
   return query
@@ -422,7 +446,8 @@ begin
       from changeable c join given g on g.id = c.id
     ), changed as (
       update only {{.schema}}.events e
-      set status = 'PENDING', waits_for = 'time', waits_on = null, attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
+      set status = 'PENDING', waits_for = case when cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
+          attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
           first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
           available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
           -- Later events of the key wait for a repeat only when it is due, but must not overtake an event that was not published yet.
@@ -491,13 +516,58 @@ begin
     from given g left join changed c on c.id = g.id left join only {{.schema}}.events e on e.id = g.id
     order by g.position;
   if {{.schema}}.release(array(select distinct e.ordering_key::text from only {{.schema}}.events e where e.id = any (ids) and e.ordering_key <> ''),
-                         skip_dead => false) > 0 and pg_notification_queue_usage() < 0.25 then
-    perform pg_notify({{.schema_literal}}, '');
+                         skip_dead => false) > 0 then
+    perform {{.schema}}.wake_relays();
   end if;
 end $$;
 
+-- Each row is a pause. A claim that meets a paused event lets it wait for the resume.
+create table {{.schema}}.pauses (
+  event_type text collate "C" not null primary key, -- empty: the whole outbox
+  paused_at  timestamptz not null default clock_timestamp(),
+  db_user    text        not null default session_user,
+  os_user    text,
+  reason     text        not null
+);
+
+-- Pauses the events of one type, or the whole outbox if event_type is null. Claims that begin after the commit obey the pause. Returns
+-- false if this pause exists already.
+create function {{.schema}}.pause(event_type text, reason text, os_user text default null) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+as $$
+begin
+  perform {{.schema}}.require_reason(reason);
+  if event_type = '' then
+    raise exception 'the event type is empty; for the whole outbox, give null' using errcode = 'invalid_parameter_value';
+  end if;
+  insert into {{.schema}}.pauses (event_type, os_user, reason) values (coalesce(event_type, ''), os_user, reason) on conflict do nothing;
+  if not found then
+    return false;
+  end if;
+  insert into {{.schema}}.audit (action, os_user, reason, event_type, event_ids) values ('pause', os_user, reason, event_type, '{}');
+  return true;
+end $$;
+
+-- Ends the pause of one type, or that of the whole outbox if event_type is null. Other pauses remain. Returns false if there is no such pause.
+create function {{.schema}}.resume(event_type text, reason text, os_user text default null) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+as $$
+begin
+  perform {{.schema}}.require_reason(reason);
+  if event_type = '' then
+    raise exception 'the event type is empty; for the whole outbox, give null' using errcode = 'invalid_parameter_value';
+  end if;
+  delete from {{.schema}}.pauses p where p.event_type = coalesce(resume.event_type, '');
+  if not found then
+    return false;
+  end if;
+  insert into {{.schema}}.audit (action, os_user, reason, event_type, event_ids) values ('resume', os_user, reason, event_type, '{}');
+  perform {{.schema}}.wake_relays();
+  return true;
+end $$;
+
 -- These functions run with the rights of the schema's owner, so only roles with an explicit GRANT may call them (docs/setup.md).
-revoke execute on function {{.schema}}.redeliver, {{.schema}}.discard from public;
+revoke execute on function {{.schema}}.redeliver, {{.schema}}.discard, {{.schema}}.pause, {{.schema}}.resume from public;
 
 -- ==== Relays ====
 --

@@ -7,7 +7,7 @@ with candidates as materialized (
   select {{template "candidate_columns.sql"}}
   from only {{.schema}}.events
   where id = any (@event_ids::uuid[]) and status in ('PENDING', 'FAILED')
-    and (waits_for = 'relay' or waits_for <> 'key' and available_at <= now())
+    and (waits_for = 'relay' or waits_for not in ('key', 'resume') and available_at <= now())
   limit @max_events
   for update skip locked
 ), {{template "claim_candidates.sql" .}}

@@ -1,6 +1,6 @@
 -- Claims events whose time has come: scheduled ones, retries, redeliveries, and held events that were released.
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the new claim
---   @due_from, @due_sequence   where to begin the search
+--   @lane, @due_from, @due_sequence   where to begin the search
 --   @suspects       true: claim only suspects (fragment/is_suspect.sql); false: leave them out
 --   @max_attempts   attempts after which an event is DEAD
 --   @skip_ids       events to leave out, because the database refuses to change their rows
@@ -10,7 +10,8 @@
 with candidates as materialized (
   select {{template "candidate_columns.sql"}}
   from only {{.schema}}.events
-  where {{template "is_due.sql"}} and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}} = @suspects
+  where {{template "in_lane.sql" "@"}} and available_at <= now()
+    and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}} = @suspects
     and id <> all (@skip_ids::uuid[])
   order by available_at, sequence
   limit @max_events
@@ -19,7 +20,8 @@ with candidates as materialized (
 select candidates,
        candidates < @max_events and not @suspects and exists (
          select from only {{.schema}}.events
-         where {{template "is_due.sql"}} and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}}
+         where {{template "in_lane.sql" "@"}} and available_at <= now()
+    and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}}
            and id <> all (@skip_ids::uuid[])) as has_suspects,
        changed.*
 from (select count(*) as candidates from candidates) counted left join changed on true

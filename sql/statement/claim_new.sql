@@ -2,7 +2,7 @@
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the new claim
 --   @start                      the lowest sequence number of events to claim
 --   @oldest                     the lowest sequence number of events in the index events_new, including claimed ones
---   @due_from, @due_sequence    the first event in the index events_due
+--   @lanes, @due_froms, @due_sequences   the first event in each lane of the index events_due
 --   @open_xids                  transactions that were open during an earlier claim, and so may commit events before these positions
 --   @open_sequences, @open_times   for each of them: where to search if it has ended
 --   @due_within                 how far ahead to search for the next due event
@@ -13,28 +13,29 @@
 --   snapshot                    which transactions had ended; only in the first row, because it can be long
 --   above_xmax                  the number of transactions that have begun with an id at or above the snapshot's xmax
 --   last_sequence               the last value of the sequence
---   oldest, due_from, due_sequence   the first events in the two indexes; null if there is none
---   next_due_at                 when the next event is due that is not claimed; null if there is none
+--   oldest                      the lowest sequence number in events_new; null if there is none
+--   lanes                       JSON, only in the first row: for each lane with events, the first one, and when the next unclaimed one is due
+--   pauses                      the paused event types as one text; null if there is no pause
+--   has_paused_events           whether events wait for a resume; only checked if @start is 0
 with poll as materialized (
   select age(pg_snapshot_xmax(pg_current_snapshot())::xid) as above_xmax, -- first, because transactions that begin later do not count
          least(@start::bigint, ended.sequence) as start,
          (select sequence from only {{.schema}}.events e
           where waits_for = 'relay' and e.sequence >= least(@oldest::bigint, ended.sequence) order by e.sequence limit 1) as oldest,
-         due.available_at as due_from, due.sequence as due_sequence,
-         case when due.status = 'PUBLISHING' then (
-           select available_at from only {{.schema}}.events e
-           where waits_for in ('time', 'destination') and (e.available_at, e.sequence) > (due.available_at, due.sequence)
-             and e.available_at <= now() + @due_within::interval and e.status <> 'PUBLISHING'
-           order by e.available_at limit 1)
-         else due.available_at end as next_due_at
+         (select json_agg(json_build_object('lane', lane, 'time', first.available_at, 'sequence', first.sequence, 'next_due_at',
+                   case when first.status <> 'PUBLISHING' then first.available_at else (
+                     select available_at from only {{.schema}}.events
+                     where {{template "in_lane.sql" "l."}} and available_at <= now() + @due_within::interval and status <> 'PUBLISHING'
+                     order by available_at limit 1) end))
+          from (select lane, least(due_from, ended.time), case when ended.time <= due_from then 0 else due_sequence end
+                from {{template "lanes.sql"}}) l (lane, due_from, due_sequence)
+          cross join lateral (
+            select available_at, sequence, status from only {{.schema}}.events
+            where {{template "in_lane.sql" "l."}} and available_at <= now() + @due_within::interval
+            order by available_at, sequence limit 1) first) as lanes
   from (select min(sequence) as sequence, min(time) as time
         from unnest(@open_xids::xid8[], @open_sequences::bigint[], @open_times::timestamptz[]) as o (xid, sequence, time)
         where pg_visible_in_snapshot(xid, pg_current_snapshot())) ended
-  left join lateral (
-    select available_at, sequence, status from only {{.schema}}.events e
-    where waits_for in ('time', 'destination') and e.available_at <= now() + @due_within::interval
-      and (e.available_at, e.sequence) >= (least(@due_from::timestamptz, ended.time), case when ended.time <= @due_from then 0 else @due_sequence::bigint end)
-    order by e.available_at, e.sequence limit 1) due on true
 ), candidates as materialized (
   select {{template "candidate_columns.sql"}}
   from only {{.schema}}.events
@@ -46,5 +47,7 @@ with poll as materialized (
 ), {{template "claim_candidates.sql" .}}
 select (select count(*) from candidates) as candidates, now(), case when row_number() over () = 1 then pg_current_snapshot()::text end as snapshot,
        above_xmax, (select pg_sequence_last_value({{.sequence_literal}}::regclass)) as last_sequence,
-       oldest, due_from, due_sequence, next_due_at, changed.*
+       oldest, case when row_number() over () = 1 then lanes end as lanes, (select types::text from paused) as pauses,
+       @start = 0 and exists (select from only {{.schema}}.events where waits_for = 'resume' and published_at is null) as has_paused_events,
+       changed.*
 from poll left join changed on true

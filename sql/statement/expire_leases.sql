@@ -12,7 +12,7 @@ with expired as materialized (
 )
 update only {{.schema}}.events e
 set status = case when is_dead then 'DEAD' else 'FAILED' end,
-    waits_for = case when is_dead then 'operator' else 'time' end, waits_on = null, available_at = clock_timestamp(),
+    waits_for = case when is_dead then 'operator' else 'claim' end, waits_on = null, available_at = clock_timestamp(),
     lease_expiries = lease_expiries + 1, claim_id = null, claim_expires_at = null,
     timeline = {{.schema}}.extend_timeline(timeline, jsonb_build_object(
       'at', clock_timestamp(), 'attempt', attempts, 'claim_id', claim_id, 'outcome', 'lease_expired',

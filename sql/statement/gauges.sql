@@ -1,6 +1,6 @@
 -- Returns one row of metrics. Monitoring reads it often, so the statement uses only indexes and statistics.
 --   @max_counted   maximum number of events to count in each part of an index. If there are more, the rest is estimated.
---   @oldest, @due_from, @due_sequence   where to begin in the indexes events_new and events_due
+--   @oldest, @lanes, @due_froms, @due_sequences   where to begin in the indexes events_new and events_due
 --   @held, @held_since   the number of held events, and when the oldest could first have been sent, or null (sweep.sql)
 -- The row has these columns:
 --   events                   the number of events of each status except PUBLISHED, as a JSON object
@@ -13,9 +13,11 @@ with counted as materialized (
     (select {{.new_literal}} as index_name, status::text, coalesce(due_at, created_at) as since from only {{.schema}}.events
      where waits_for = 'relay' and sequence >= @oldest order by sequence limit @max_counted)
     union all
-    (select {{.due_literal}}, status, case status when 'FAILED' then available_at else coalesce(due_at, created_at) end from only {{.schema}}.events
-     where waits_for in ('time', 'destination') and (available_at, sequence) >= (@due_from::timestamptz, @due_sequence::bigint)
-     order by available_at, sequence limit @max_counted)
+    (select {{.due_literal}}, due.* from {{template "lanes.sql"}} cross join lateral (
+       select status, case status when 'FAILED' then available_at else coalesce(due_at, created_at) end from only {{.schema}}.events
+       where {{template "in_lane.sql" "l."}} order by available_at, sequence limit @max_counted) due)
+    union all
+    (select {{.parked_literal}}, status, null from only {{.schema}}.events where waits_for = 'resume' and published_at is null limit @max_counted)
     union all
     (select {{.parked_literal}}, 'DEAD', null from only {{.schema}}.events where waits_for = 'operator' and published_at is null limit @max_counted)
     union all

@@ -1,8 +1,9 @@
 -- Makes events due now that wait for a destination. The relay runs this when the destination accepts messages again.
+-- The events stay in their lane, so that they delay no scheduled events.
 --   @destination   the value of waits_on in these events
 --   @max_events    maximum number of events
 update only {{.schema}}.events
-set waits_for = 'time', waits_on = null, available_at = clock_timestamp()
+set waits_on = null, available_at = clock_timestamp()
 where ctid = any (array(
   select ctid from only {{.schema}}.events
   where waits_for = 'destination' and waits_on = @destination::text and published_at is null and status = 'PENDING'
