@@ -196,11 +196,11 @@ func TestDiscardReleasesNoSelectedEvent(t *testing.T) {
 		}
 		later := b.held("k")
 		err = b.Discard(t.Context(), s, ChangeOptions{Reason: "why"}, func([]ChangeResult) {
-			if n := one[int](b, "select count(*) from events where waits_for = 'time' and id <> $1", later); n > 0 {
+			if n := one[int](b, "select count(*) from events where waits_for = 'claim' and id <> $1", later); n > 0 {
 				t.Fatalf("%d of %d selected events were released", n, held)
 			}
 		})
-		if got := one[string](b, "select waits_for from events where id = $1", later); err != nil || got != "time" {
+		if got := one[string](b, "select waits_for from events where id = $1", later); err != nil || got != "claim" {
 			t.Errorf("the next event waits for: %s, %v", got, err)
 		}
 	}

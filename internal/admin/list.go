@@ -18,8 +18,8 @@ type Event struct {
 	ID            uuid.UUID    `json:"id"`
 	Sequence      int64        `json:"sequence"`
 	Status        event.Status `json:"status"`
-	WaitsFor      string       `json:"waits_for"` // relay, time, destination, key, operator or nothing; if PUBLISHING, the value before the claim
-	WaitsOn       *string      `json:"waits_on"`  // the destination or the ordering key that the event waits for; otherwise null
+	WaitsFor      string       `json:"waits_for"` // such as relay, time or key; if PUBLISHING, the value before the claim
+	WaitsOn       *string      `json:"waits_on"`  // the destination, ordering key or paused type that the event waits for; otherwise null
 	Type          string       `json:"event_type"`
 	AggregateType string       `json:"aggregate_type"`
 	AggregateID   string       `json:"aggregate_id"`
@@ -124,8 +124,12 @@ func (e *Event) DescribeWaitsFor() string {
 	switch {
 	case e.Status == event.Publishing:
 		return "the outcome of its attempt"
-	case e.WaitsFor == "relay":
+	case e.WaitsFor == "relay", e.WaitsFor == "claim":
 		return "a relay"
+	case e.WaitsFor == "capacity":
+		return "capacity that live events leave"
+	case e.WaitsFor == "resume":
+		return "the end of a pause"
 	case e.WaitsFor == "time":
 		return "its time (available_at)"
 	case e.WaitsFor == "destination" && e.WaitsOn != nil:

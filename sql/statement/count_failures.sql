@@ -1,21 +1,22 @@
 -- Counts the events that have failed or that RabbitMQ did not accept, in groups with the same status, last outcome and last error.
 --   @max_events     maximum number of DEAD events to count, and of others. If there are more, the former are those that were inserted last,
 --                   and the latter those that are due first.
---   @max_searched   maximum number of events to search that wait for a time or a destination, and of held ones
+--   @max_searched   maximum number of events to search in each lane of the index events_due, and of held or paused ones
 --   @max_groups     maximum number of groups to return
 -- Returns one row for each group, the largest first: the event that was inserted first (fragment/summary_columns.sql), and
 --   events           the number of events
 --   truncated        whether there may be more, because of the limits
 --   oldest, newest   when the oldest and the newest event were created
 with searched as materialized (
-  (select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome' as outcome, last_error from only {{.schema}}.events
-   where waits_for in ('time', 'destination') order by available_at limit @max_searched)
+  select e.* from unnest(array['claim', 'time', 'destination', 'capacity']) as lane cross join lateral (
+    select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome' as outcome, last_error from only {{.schema}}.events
+    where waits_for = lane and waits_for in ('claim', 'time', 'destination', 'capacity') order by available_at limit @max_searched) e
   union all
   (select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome', last_error from only {{.schema}}.events
-   where waits_for = 'key' and published_at is null order by waits_on, sequence limit @max_searched)
+   where waits_for in ('key', 'resume') and published_at is null order by waits_for, waits_on, sequence limit @max_searched)
 ), failed as (
   (select * from searched
-   where status = 'FAILED' or status = 'PENDING' and waits_for <> 'key' and outcome in ('nacked', 'unsent', 'unknown')
+   where status = 'FAILED' or status = 'PENDING' and waits_for not in ('key', 'resume') and outcome in ('nacked', 'unsent', 'unknown')
    limit @max_events)
   union all
   (select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome', last_error from only {{.schema}}.events

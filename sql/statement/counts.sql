@@ -1,5 +1,5 @@
 -- Counts events by status.
---   @max_counted   maximum number of events to count in each of five parts: new, due now or later, held, DEAD, DISCARDED. If a part has more,
+--   @max_counted   maximum number of events to count in each part, that is, for each value of waits_for. If a part has more,
 --                  the rest of its index is estimated from PostgreSQL's statistics, and added to the part's most frequent status.
 -- Returns one row for each status:
 --   status
@@ -13,14 +13,18 @@ with counted as materialized (
     (select {{.new_literal}} as index_name, 'new' as part, waits_for, status, created_at, available_at, due_at
      from only {{.schema}}.events where waits_for = 'relay' order by sequence limit @max_counted)
     union all
-    (select {{.due_literal}}, 'due', waits_for, status, created_at, available_at, due_at
-     from only {{.schema}}.events where waits_for in ('time', 'destination') order by available_at limit @max_counted)
-    union all
-    select {{.parked_literal}}, part, e.*
-    from unnest(array['key', 'operator', 'nothing']) as part
+    select {{.due_literal}}, part, e.*
+    from unnest(array['claim', 'time', 'destination', 'capacity']) as part
     cross join lateral (
       select waits_for, status, created_at, available_at, due_at from only {{.schema}}.events
-      where waits_for = part and waits_for not in ('relay', 'time') and published_at is null
+      where waits_for = part and waits_for in ('claim', 'time', 'destination', 'capacity')
+      order by available_at limit @max_counted) e
+    union all
+    select {{.parked_literal}}, part, e.*
+    from unnest(array['key', 'resume', 'operator', 'nothing']) as part
+    cross join lateral (
+      select waits_for, status, created_at, available_at, due_at from only {{.schema}}.events
+      where waits_for = part and waits_for in ('key', 'resume', 'operator', 'nothing') and published_at is null
       order by waits_on, sequence limit @max_counted) e
   ) unpublished
   cross join lateral (select case when status in ('PENDING', 'PUBLISHING') then coalesce(due_at, created_at)

@@ -14,13 +14,13 @@ from (
    limit @max_events)
   union all
   (select * from only {{.schema}}.events e
-   where e.waits_for in ('time', 'destination') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+   where e.waits_for in ('claim', 'time', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
      and {{template "page_by_sequence.sql" .}}
    order by case when @newest_first then e.sequence end desc, e.sequence
    limit @max_events)
   union all
   (select * from only {{.schema}}.events e
-   where e.waits_for = 'key' and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
+   where e.waits_for in ('key', 'resume') and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
      and {{template "page_by_sequence.sql" .}}
    order by case when @newest_first then e.sequence end desc, e.sequence
    limit @max_events)

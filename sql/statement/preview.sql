@@ -20,10 +20,10 @@ from (
     where e.waits_for = 'relay' and @statuses::text[] && '{PENDING,PUBLISHING}'
     union all
     select * from only {{.schema}}.events e
-    where e.waits_for in ('time', 'destination') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+    where e.waits_for in ('claim', 'time', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
     union all
     select * from only {{.schema}}.events e
-    where e.waits_for = 'key' and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
+    where e.waits_for in ('key', 'resume') and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
     union all
     select * from only {{.schema}}.events e
     where e.waits_for = 'operator' and e.waits_on is null and e.published_at is null and @statuses::text[] && '{DEAD}'

@@ -3,7 +3,7 @@
 --   @max_payload_size   the payload is null if its text has more bytes
 select {{template "summary_columns.sql" .}},
        e.exchange, e.routing_key, e.content_type, e.headers, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
-       case when e.waits_for in ('relay', 'time', 'destination') and isfinite(e.available_at)
+       case when e.waits_for not in ('key', 'operator', 'nothing') and isfinite(e.available_at)
             then extract(epoch from e.available_at - clock_timestamp())::float8 end as due_in,
        extract(epoch from e.claim_expires_at - clock_timestamp())::float8 as lease_ends_in,
        coalesce(e.timeline, '[]') as timeline, clock_timestamp() as now,
