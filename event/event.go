@@ -53,6 +53,10 @@ type Event struct {
 	Redeliveries  int  // how often an operator has redelivered the event
 	Nacked        bool // whether a queue has rejected the event before (basic.nack)
 
+	// Oversize is the size of payload and headers in bytes if it is above the relay's limit, and otherwise 0. Then Payload and Headers were
+	// not read, and the event is Unsendable.
+	Oversize int
+
 	// If OrderingKey is not empty, the event is published only after all earlier events with the same key. Held reports whether it had to
 	// wait for one of them.
 	OrderingKey string

@@ -88,10 +88,30 @@ func TestGiants(t *testing.T) {
 	o.insert(l, "small", 10)
 	o.add("giant", "aggregate_id, payload", "'1', to_json(repeat('x', 100000000))")
 	o.add("too large", "aggregate_id, payload", "'1', to_json(repeat('x', 134217728))")
-	relay := o.running(plain).relay("--lease=10m").ready() // a busy machine needs its time for a claim of 128 MiB
+	relay := o.running(plain).relay("--lease=10m", "--max-event-bytes=200000000").ready() // a busy machine needs its time for a claim of 128 MiB
 	o.awaitFate("giant", "PUBLISHED", 1, "")
 	o.awaitFate("too large", "DEAD", 1, "its payload has 134217730 bytes, which is more than RabbitMQ's setting max_message_size allows")
 	o.eventually("the small ones are consumed", func() bool { return c.events() == l.count() })
 	t.Logf("%d MiB resident at most", relay.peakMemory())
+	relay.stop()
+}
+
+// With the default settings the relay stays within the memory limit of the Helm chart, whatever the size of events is.
+//
+//test:slow builds another relay, and sends large events
+func TestOversizeEventIsDead(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	queue(t, o.consume("none"), "all-"+o.exchange, amqp.Table{"x-max-length": 1}, o.exchange, "#")
+	o.add("too large", "aggregate_id, payload", "'1', to_json(repeat('x', 150 << 20))")
+	o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload)
+		select 'test', '1', 'largest', to_json(repeat('x', (16 << 20) - 2)) from generate_series(1, 16)`)
+	relay := o.running(plain).relay("--lease=10m").ready()
+	o.awaitFate("too large", "DEAD", 1, "have 157286402 bytes, which is more than --max-event-bytes allows")
+	o.eventually("the others are published", func() bool { return relay.metric("outbox_published_total") == 16 })
+	t.Logf("%d MiB resident at most", relay.peakMemory())
+	if n := relay.peakMemory(); n > 256 {
+		t.Errorf("%d MiB resident, want 256 at most", n)
+	}
 	relay.stop()
 }

@@ -57,6 +57,9 @@ func newMessageBuilder(exchange string, key routingKeyFunc) *messageBuilder {
 // The message is valid until the next call of build, because all messages share one header table. So only one goroutine at a time may call
 // build.
 func (m *messageBuilder) build(e *event.Event, frameMax int) (destination, amqp.Publishing, error) {
+	if e.Oversize > 0 {
+		return destination{}, amqp.Publishing{}, fmt.Errorf("its payload and headers have %d bytes, which is more than --max-event-bytes allows", e.Oversize)
+	}
 	dest, err := m.resolveDestination(e)
 	if err != nil {
 		return destination{}, amqp.Publishing{}, err

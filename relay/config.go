@@ -69,6 +69,7 @@ type Config struct {
 	ContinueAfterDead bool             // publish events although an earlier one with the same ordering key is DEAD
 	ScanInterval      time.Duration    // time between scans for events whose notification was lost; at least 10 ms, default 5 s
 	BatchSize         int              // maximum number of events in one claim; at most 10,000, default 500
+	MaxEventBytes     int              // an event with larger payload and headers becomes DEAD without being read; at most 512 MiB, default 16 MiB
 	Lease             time.Duration    // time until others take over the events of a dead relay; above ConfirmTimeout, default 1 min
 	MaxAttempts       int              // number of failed attempts after which an event is DEAD; default 20
 	BackoffBase       time.Duration    // wait before the first retry, which doubles with each attempt; default 1 s
@@ -110,6 +111,7 @@ func (c *Config) setDefaults() {
 	c.Unroutable = cmp.Or(c.Unroutable, UnroutableRetry)
 	c.ScanInterval = cmp.Or(c.ScanInterval, 5*time.Second)
 	c.BatchSize = cmp.Or(c.BatchSize, 500)
+	c.MaxEventBytes = cmp.Or(c.MaxEventBytes, 16<<20)
 	c.Lease = cmp.Or(c.Lease, time.Minute)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
 	c.BackoffBase = cmp.Or(c.BackoffBase, time.Second)
@@ -158,6 +160,7 @@ func (c *Config) validate() error {
 
 	require(c.ScanInterval >= minScanInterval, "ScanInterval is %s: must be at least %s", c.ScanInterval, minScanInterval)
 	require(c.BatchSize >= 1 && c.BatchSize <= 10_000, "BatchSize is %d: must be 1 to 10000", c.BatchSize)
+	require(c.MaxEventBytes >= 1 && c.MaxEventBytes <= 512<<20, "MaxEventBytes is %d: must be 1 to %d", c.MaxEventBytes, 512<<20)
 	require(c.Lease > c.ConfirmTimeout, "Lease is %s: must be longer than ConfirmTimeout, which is %s", c.Lease, c.ConfirmTimeout)
 	require(c.MaxAttempts >= 1 && c.MaxAttempts <= math.MaxInt32, "MaxAttempts is %d: must be 1 to %d", c.MaxAttempts, math.MaxInt32)
 	require(c.BackoffBase >= time.Millisecond, "BackoffBase is %s: must be at least 1ms", c.BackoffBase)

@@ -39,7 +39,7 @@ type outbox struct {
 func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outbox, error) {
 	sc, err := scanner.New(ctx, c.Database, scanner.Options{
 		Schema: c.Schema, Instance: c.Instance, Lease: c.Lease, MaxAttempts: c.MaxAttempts, Retention: max(c.Retention, 0),
-		ContinueAfterDead: c.ContinueAfterDead, BehindPooler: c.Listen != nil,
+		ContinueAfterDead: c.ContinueAfterDead, BehindPooler: c.Listen != nil, MaxEventBytes: c.MaxEventBytes,
 	})
 	if err != nil {
 		return nil, err

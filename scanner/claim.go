@@ -158,6 +158,7 @@ func (s *Scanner) ClaimDue(ctx context.Context, lane Lane, suspects bool, limit 
 func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, limit Limit, args namedArgs, summary columns) (result claimResult, err error) {
 	limit.Events = min(limit.Events, s.candidateLimit.max)
 	args["claim_id"], args["lease"], args["max_events"], args["max_bytes"] = pgUUID(id), s.opts.Lease, limit.Events, limit.Bytes
+	args["max_event_bytes"] = s.opts.MaxEventBytes
 	var candidates int
 	summary["candidates"] = &candidates
 	err = s.query(ctx, statement, args, func(rows pgx.Rows) (err error) {

@@ -56,7 +56,7 @@ func (t *table) connect() *pgx.Conn {
 }
 
 func defaults() Options {
-	return Options{Schema: "outbox", Lease: time.Minute, MaxAttempts: 20, Retention: 72 * time.Hour}
+	return Options{MaxEventBytes: 512 << 20, Schema: "outbox", Lease: time.Minute, MaxAttempts: 20, Retention: 72 * time.Hour}
 }
 
 func (t *table) scanner(o Options) *Scanner {

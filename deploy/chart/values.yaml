@@ -38,7 +38,7 @@ imagePullSecrets: []
 
 resources:
   requests: {cpu: 100m, memory: 64Mi}
-  limits: {memory: 256Mi}
+  limits: {memory: 256Mi} # raise it if you raise the setting `max-event-bytes`
 
 # How long a relay has to stop before Kubernetes kills it. It must be longer than the setting `grace`, which is 20s by default.
 terminationGracePeriodSeconds: 30

@@ -171,7 +171,7 @@ func remedy(outcome string, status event.Status, lastError string) string {
 	case event.Unsent.String(), event.Unknown.String():
 		return "Check that RabbitMQ is running, and that the relay can connect to it." + afterOutage
 	case event.Unsendable.String():
-		return "These events can't be sent as they are. Insert corrected events, and discard these; or if the error names a limit of RabbitMQ, " +
+		return "These events can't be sent as they are. Insert corrected events, and discard these; or if the error names a setting, " +
 			"raise it and redeliver them."
 	case event.Returned.String():
 		if strings.HasPrefix(lastError, "there is no queue") { // it was sent directly to a queue, so no binding is missing

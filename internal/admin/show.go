@@ -210,8 +210,8 @@ func (d *Detail) describeNextStep() string {
 		return "FAILED: will be tried again as soon as a relay can"
 	case event.Dead:
 		if d.Outcome != nil && *d.Outcome == event.Unsendable.String() {
-			return fmt.Sprintf("DEAD: it can't be sent as it is, and another attempt would not help. Insert a corrected event instead, then: "+
-				"outbox-relay discard %s --reason WHY", d.ID)
+			return fmt.Sprintf("DEAD: it can't be sent as it is, and another attempt would not help. If the error names a setting, raise it "+
+				"and redeliver the event. Otherwise insert a corrected event instead, then: outbox-relay discard %s --reason WHY", d.ID)
 		}
 		return fmt.Sprintf("DEAD: will not be tried again. Fix the cause, then: %s %s --reason WHY (or give it up: "+
 			"outbox-relay discard %s --reason WHY)", redeliver, d.ID, d.ID)

@@ -106,7 +106,7 @@ func (c *RunCommand) relayConfig() (*relay.Config, error) {
 		Exchange: c.Exchange, UseDefaultExchange: c.Exchange == "", ExchangeType: c.ExchangeType, SkipExchangeDeclare: c.ExchangeType == "",
 		RoutingKey: c.RoutingKey, DelayedExchanges: c.DelayedExchanges, Unroutable: relay.UnroutablePolicy(c.Unroutable),
 		PollOnly: c.Wake == "none", ContinueAfterDead: c.AfterDead == "continue",
-		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Lease: c.Lease, ConfirmTimeout: c.ConfirmTimeout,
+		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, MaxEventBytes: c.MaxEventBytes, Lease: c.Lease, ConfirmTimeout: c.ConfirmTimeout,
 		MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
 		Retention: cmp.Or(c.Retention, relay.None), Grace: cmp.Or(c.Grace, relay.None),
 	}

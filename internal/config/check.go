@@ -74,6 +74,7 @@ func (r *Relay) AfterApply(l *Loader) error {
 	l.CheckOneOf("after-dead", r.AfterDead, "wait", "continue")
 	l.checkMin("scan-interval", r.ScanInterval, 10*time.Millisecond)
 	l.checkRange("batch-size", r.BatchSize, 1, 10_000)
+	l.checkRange("max-event-bytes", r.MaxEventBytes, 1, 512<<20)
 	l.checkRange("max-attempts", r.MaxAttempts, 1, math.MaxInt32) // the number of attempts is saved as an integer in SQL
 	l.checkMin("confirm-timeout", r.ConfirmTimeout, time.Millisecond)
 	l.checkMin("backoff-base", r.BackoffBase, time.Millisecond)

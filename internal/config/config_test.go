@@ -64,6 +64,7 @@ func TestNamesAndDefaults(t *testing.T) {
 		{"wake", "OUTBOX_WAKE", "notify"},
 		{"scan-interval", "OUTBOX_SCAN_INTERVAL", "5s"},
 		{"batch-size", "OUTBOX_BATCH_SIZE", "500"},
+		{"max-event-bytes", "OUTBOX_MAX_EVENT_BYTES", "16777216"},
 		{"lease", "OUTBOX_LEASE", "1m"},
 		{"max-attempts", "OUTBOX_MAX_ATTEMPTS", "20"},
 		{"after-dead", "OUTBOX_AFTER_DEAD", "wait"},

@@ -4,11 +4,12 @@
          time     the producer has set available_at, and that time has not come
          resume   its type or the whole outbox is paused
          key      an earlier event with the same ordering key is unfinished, and is not part of this claim
+       oversize is the size of an event with more than @max_event_bytes, whose payload and headers are left out; otherwise it is 0.
        age is the number of seconds since the event could first be sent. It is negative for an event that has to wait for its time. */ -}}
 paused as materialized (
   select array_agg(event_type) as types from {{.schema}}.pauses
 ), within_limit as materialized (
-  select tid, id, ordering_key,
+  select tid, id, ordering_key, case when bytes > @max_event_bytes then bytes else 0 end as oversize,
          case when available_at > greatest(created_at, clock_timestamp()) then 'time'
               when (select types from paused) && array['', event_type::text] then 'resume' end as obstacle
   from (select *, row_number() over w as n, sum(bytes) over w as total from candidates window w as (rows unbounded preceding)) running_total
@@ -27,16 +28,17 @@ paused as materialized (
       due_at = case must_wait_for when 'time' then available_at else due_at end,
       ordered_from = case when must_wait_for = 'time' and available_at > clock_timestamp() + interval '{{.clock_tolerance}}' or ordered_from > available_at
                           then available_at else ordered_from end
-  from (select tid,
+  from (select tid, oversize,
                case when obstacle is not null then obstacle
                     when ordering_key <> '' and id = any ((select {{.schema}}.must_wait(array_agg(id), array_agg(ordering_key::text))
                                                            from within_limit where ordering_key <> '' and obstacle is null)::uuid[]) then 'key'
                end as must_wait_for
         from within_limit offset 0) decided
   where e.ctid = decided.tid
-  returning must_wait_for, id, sequence, created_at,
+  returning must_wait_for, oversize, id, sequence, created_at,
             date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
             attempts, redeliveries, nacked, held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,
             aggregate_type, aggregate_id, event_type, routing_key, exchange, redeliver_to_queue, content_type,
-            case when must_wait_for is null then headers end as headers, case when must_wait_for is null then payload end as payload
+            case when must_wait_for is null and oversize = 0 then headers end as headers,
+            case when must_wait_for is null and oversize = 0 then payload end as payload
 )
