@@ -14,7 +14,7 @@ func TestKilledRelayLosesNothingAndRepeatsNoMoreThanWasInFlight(t *testing.T) {
 	o := newOutbox(t)
 	c := o.consume()
 	l := newLedger()
-	run := func() *process { return o.relay("--batch-size=50", "--lease=20s", "--confirm-timeout=19s") }
+	run := func() *process { return o.relay(append([]string{"--batch-size=50"}, longLease...)...) }
 
 	relay := run().ready()
 	stop := o.stream(l, 4, 30*time.Millisecond)
@@ -23,7 +23,6 @@ func TestKilledRelayLosesNothingAndRepeatsNoMoreThanWasInFlight(t *testing.T) {
 		moment := seen + 1 + rand.IntN(300)
 		o.eventually("the stream flows", func() bool { return c.events() > moment })
 		relay.kill()
-		o.endLeases()
 		relay = run()
 	}
 	relay.ready()

@@ -43,12 +43,11 @@ func TestDeathAtEachPointOfABatch(t *testing.T) {
 			c := o.consume()
 			l := newLedger()
 			o.insert(l, "first", batch)
-			flags := []string{"--batch-size=50", "--lease=12s", "--confirm-timeout=10s"}
+			flags := append([]string{"--batch-size=50"}, longLease...)
 			o.running(failing, "OUTBOX_FAILPOINT="+test.point).relay(flags...).dies()
 			if n := o.count("select count(*) from "+o.events+" where status = $1 and attempts = 1", test.left); n != batch {
 				t.Errorf("%d of %d events are %s after the death", n, batch, test.left)
 			}
-			o.endLeases()
 
 			next := o.relay(flags...).ready()
 			o.insert(l, "second", batch)
@@ -59,7 +58,7 @@ func TestDeathAtEachPointOfABatch(t *testing.T) {
 			}
 			if n := o.count("select count(*) from "+o.events+` where event_type = 'first' and attempts = $1 and lease_expiries = $1 - 1`,
 				test.attempts); n != batch {
-				t.Errorf("%d of %d events have had %d attempts, all but one ended by their lease", n, batch, test.attempts)
+				t.Errorf("%d of %d events have had %d attempts, all but one ended by a takeover", n, batch, test.attempts)
 			}
 			if n := o.count("select max(attempts) from " + o.events + " where event_type = 'second'"); n != 1 {
 				t.Errorf("events that came after the death have had up to %d attempts", n)
@@ -117,10 +116,9 @@ func TestEventThatKillsEveryRelayEndsDead(t *testing.T) {
 			o.insert(l, "innocent", 20)
 			o.insert(newLedger(), "poison", 1)
 			doomed := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_TYPE=poison")
-			run := func() *process { return doomed.relay("--max-attempts=3", "--lease=12s", "--confirm-timeout=10s") }
+			run := func() *process { return doomed.relay(append([]string{"--max-attempts=3"}, longLease...)...) }
 			for range attempts {
 				run().dies()
-				o.endLeases()
 			}
 			last := run().ready()
 			o.eventually("the poison is DEAD", func() bool {

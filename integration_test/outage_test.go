@@ -144,7 +144,7 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 	delete(said, late)
 	for message, n := range said {
 		limit := map[string]int{
-			"events handed back, no attempt spent": 8, "took over events whose lease had expired: their relay died or was stopped": 4,
+			"events handed back, no attempt spent": 8, "took over events: their relay died or was stopped": 4,
 			"lease lost: another relay has taken these events and may have sent them too": 4,
 		}[message]
 		if part == "database" && (strings.HasPrefix(message, "listener is ") || slices.Contains(onceInAnOutage, message)) {
@@ -173,6 +173,6 @@ const fewOutages = 5
 
 // onceInAnOutage of the database, and only in one, these are said.
 var onceInAnOutage = []string{
-	"published events not pruned", "report not saved: outbox-relay status can't show how this relay finds its events",
+	"can't take over events", "published events not pruned", "report not saved: outbox-relay status can't show how this relay finds its events",
 	"polling more often while the listener is down", "the listener works again: polling at the scan interval",
 }

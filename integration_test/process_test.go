@@ -139,7 +139,7 @@ func (p *process) asleep(o *outbox) *process {
 	stacktest.Eventually(p.tb, "the relay asleep", func() bool {
 		p.alive()
 		return o.count(`select count(*) from pg_locks join pg_stat_activity using (pid)
-			where locktype = 'advisory' and granted and application_name like $1`, fmt.Sprintf("outbox-relay %%/%d", p.cmd.Process.Pid)) > 0
+			where locktype = 'advisory' and objsubid = 1 and granted and application_name like $1`, fmt.Sprintf("outbox-relay %%/%d", p.cmd.Process.Pid)) > 0
 	})
 	return p
 }

@@ -60,7 +60,9 @@ func TestAnotherRelayGetsWhatIsHandedBack(t *testing.T) {
 func (o *outbox) stuck(l *ledger, n int, flags ...string) *process {
 	o.tb.Helper()
 	broker := stacktest.NewProxy(o.tb, o.amqpURL)
-	relay := o.via(o.databaseURL, broker.URL+slowHeartbeat).relay(append([]string{noScan}, flags...)...).asleep(o)
+	proxied := *o
+	proxied.amqpURL = broker.URL + slowHeartbeat
+	relay := proxied.relay(append([]string{noScan}, flags...)...).asleep(o)
 	broker.Stall()
 	o.insert(l, "stuck", n)
 	o.eventually("they are claimed", func() bool {

@@ -41,7 +41,7 @@ func TestSettingsForOtherSessionsDoNoHarm(t *testing.T) {
 	}
 	stacktest.Eventually(t, "both listeners have been idle for longer than a session may be", func() bool {
 		return o.count(`select count(*) from pg_locks join pg_stat_activity using (pid)
-			where locktype = 'advisory' and datname = current_database() and state_change < clock_timestamp() - interval '11 s'`) == 2
+			where locktype = 'advisory' and objsubid = 1 and datname = current_database() and state_change < clock_timestamp() - interval '11 s'`) == 2
 	})
 	for _, relay := range relays {
 		relay.stop()

@@ -33,7 +33,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
-// Options configure a Listener. All fields are required.
+// Options configure a Listener. All fields but OnVerified are required.
 type Options struct {
 	// Connect opens the connection that LISTENs. It must lead to PostgreSQL itself, not to a pooler in transaction mode.
 	Connect func(ctx context.Context) (*pgx.Conn, error)
@@ -41,6 +41,9 @@ type Options struct {
 	// Notify sends a notification over a connection other than the one that LISTENs.
 	Notify func(ctx context.Context, channel, payload string) error
 	Logger *slog.Logger
+	// OnVerified is called for each connection as soon as it is known not to lead to a pooler in transaction mode, on the goroutine of Run. It
+	// may run statements on conn. After an error the Listener connects again.
+	OnVerified func(ctx context.Context, conn *pgx.Conn) error
 }
 
 const (

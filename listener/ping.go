@@ -131,7 +131,11 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if isFirst {
-		if err := setTimeouts(ctx, conn); err != nil {
+		err := setTimeouts(ctx, conn)
+		if err == nil && l.opts.OnVerified != nil {
+			err = l.opts.OnVerified(ctx, conn)
+		}
+		if err != nil {
 			_ = conn.Close(ctx)
 			return err
 		}

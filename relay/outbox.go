@@ -51,7 +51,7 @@ func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outb
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {
 				return connection.Open(ctx, cmp.Or(c.Listen, c.Database))
 			},
-			Schema: c.Schema, Notify: sc.Notify, Logger: c.componentLogger("listener"),
+			Schema: c.Schema, Notify: sc.Notify, OnVerified: sc.LockPresence, Logger: c.componentLogger("listener"),
 		})
 		listenerOrNil = o.listener
 	}
@@ -89,7 +89,7 @@ func (o *outbox) run(ctx context.Context) error {
 	if err := o.waitForDatabase(ctx); err != nil {
 		return err
 	}
-	unmarked := 0 // no reason for an error, because these events are sent again when their lease ends
+	unmarked := 0 // no reason for an error, because these events are sent again after a takeover
 	if ctx.Err() == nil {
 		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job(), o.routingJob()) })
 		if o.listener != nil {

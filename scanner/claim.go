@@ -42,6 +42,9 @@ type DatabaseState struct {
 	DueLanes  []Lane         // the lanes with events that ClaimDue can claim now
 	NextDue   *time.Duration // time until the next event of another lane is due; nil if there is none
 	MayResume bool           // whether events may wait for a pause that has ended; if so, call ResumeEvents
+
+	MayHaveClaims     bool // whether any relay may have claimed events; if so, call TakeOver
+	MayHaveLostWrites bool // whether this is the first claim after the start, a crash of the server or a fail-over; if so, call Sweep
 }
 
 // laneHead describes the first events of a lane, as claim_new.sql returns them.
@@ -54,7 +57,7 @@ type laneHead struct {
 
 // ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
 // from the start of the index if fromStart is true. If ClaimNew returns an error, it has usually claimed nothing. But if the connection was
-// lost before the answer arrived, events may have been claimed, and can be claimed again when their lease expires.
+// lost before the answer arrived, events may have been claimed. TakeOver hands them back.
 func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Claim, DatabaseState, error) {
 	if s.searchFromStart.Swap(false) {
 		s.setFrontier(frontier{})
@@ -89,6 +92,7 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	}
 	p.highestChanged, p.limited = result.highestSequence, result.More
 	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
+	state.MayHaveClaims, state.MayHaveLostWrites = p.oldest > 0, f.polledAt.IsZero()
 	p.due = state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {
 		s.setFrontier(frontier{})
@@ -109,6 +113,7 @@ func (state *DatabaseState) addLanes(heads []laneHead, now time.Time) (first lan
 	for _, head := range heads {
 		lane := Lane(slices.Index(laneNames[:], head.Lane))
 		first[lane] = timePosition{head.Time, head.Sequence}
+		state.MayHaveClaims = state.MayHaveClaims || !head.Time.After(now)
 		switch {
 		case head.NextDueAt == nil:
 		case head.NextDueAt.After(now):
@@ -159,6 +164,9 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	limit.Events = min(limit.Events, s.candidateLimit.max)
 	args["claim_id"], args["lease"], args["max_events"], args["max_bytes"] = pgUUID(id), s.opts.Lease, limit.Events, limit.Bytes
 	args["max_event_bytes"] = s.opts.MaxEventBytes
+	args["claimed_by"] = s.presence.claimedBy()
+	s.inFlight.beginClaim(id)
+	defer func() { s.inFlight.endClaim(result.Events) }()
 	var candidates int
 	summary["candidates"] = &candidates
 	err = s.query(ctx, statement, args, func(rows pgx.Rows) (err error) {

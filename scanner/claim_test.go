@@ -298,7 +298,7 @@ func TestLostConnectionIsAnError(t *testing.T) {
 			return err
 		},
 		"renew":  func() error { return s.RenewLeases(t.Context(), []ClaimedEvent{{}}) },
-		"expire": func() error { _, err := s.ExpireLeases(t.Context()); return err },
+		"expire": func() error { _, err := s.TakeOver(t.Context(), true); return err },
 		"prune":  func() error { _, _, err := s.Prune(t.Context()); return err },
 	} {
 		table.eventually(name+" works", func() bool { return statement() == nil })

@@ -116,7 +116,7 @@ func TestCostDoesNotGrow(t *testing.T) {
 			}
 			small, large := measure(600), measure(5400)
 			t.Logf("buffers beside 600 events: %v; beside 6,000: %v", small, large)
-			statements := []string{"ClaimNew", "ClaimDue", "MarkPublished", "Release", "MoveBookmarks", "FindExpired", "Gauges", "FindPrunable"}
+			statements := []string{"ClaimNew", "ClaimDue", "MarkPublished", "Release", "MoveBookmarks", "FindClaimed", "Gauges", "FindPrunable"}
 			if name == "held" || name == "keys with a DEAD event" { // like the full scan, the sweep does read entries that vacuum can't remove
 				statements = append(statements, "Sweep")
 			}

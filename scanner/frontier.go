@@ -160,7 +160,7 @@ func (f *frontier) after(p *poll) frontier {
 	}
 	next.claimedEnd = max(next.nextSequence, p.highestChanged+1)
 	if !p.limited { // other relays have claimed the rest
-		next.claimedEnd = max(next.claimedEnd, p.lastSequence+1, p.oldest+maxExpired) // oldest is higher if the sequence was set back
+		next.claimedEnd = max(next.claimedEnd, p.lastSequence+1, p.oldest+maxTakenOver) // oldest is higher if the sequence was set back
 	}
 	return next
 }

@@ -22,7 +22,7 @@ func TestEventThatKillsItsRelayEndsDead(t *testing.T) {
 	poison := claim.Events[3].ID
 	var alone bool
 	for crashes := 1; ; crashes++ {
-		var expired []ExpiredEvent
+		var expired []TakenEvent
 		table.eventually("the leases end", func() bool {
 			expired = append(expired, table.expireLeases(s)...)
 			return len(expired) == len(claim.Events)
@@ -124,7 +124,7 @@ func TestExpiredLeaseIsDueAtOnce(t *testing.T) {
 	table.claimNew(dead, plenty)
 	table.insert(1)
 	table.claimNew(alive, plenty)
-	var expired []ExpiredEvent
+	var expired []TakenEvent
 	table.eventually("the dead relay's leases end", func() bool {
 		expired = append(expired, table.expireLeases(alive)...)
 		return len(expired) == 3
@@ -148,7 +148,7 @@ func TestExpiredLeaseIsSeenAfterOneLook(t *testing.T) {
 	table.insert(3)
 	table.claimNew(dead, plenty)
 	table.claimNew(alive, plenty)
-	var expired []ExpiredEvent
+	var expired []TakenEvent
 	table.eventually("the dead relay's leases end", func() bool {
 		expired = append(expired, table.expireLeases(alive)...)
 		return len(expired) == 3

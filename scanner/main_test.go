@@ -139,13 +139,13 @@ func (t *table) claimDue(s *Scanner, suspects bool) Claim {
 	return Claim{}
 }
 
-func (t *table) expireLeases(s *Scanner) []ExpiredEvent {
+func (t *table) expireLeases(s *Scanner) []TakenEvent {
 	t.tb.Helper()
-	expired, err := s.ExpireLeases(t.tb.Context())
+	expired, err := s.TakeOver(t.tb.Context(), true)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
-	return expired
+	return expired.Events
 }
 
 // mark marks all events of a claim with the same outcome, and returns the number of those that were not changed.

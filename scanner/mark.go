@@ -34,6 +34,7 @@ func (s *Scanner) Mark(ctx context.Context, marks []event.Mark) (unmarked map[uu
 	if err != nil {
 		return nil, fmt.Errorf("marking %d events: %w", len(marks), err)
 	}
+	s.inFlight.removeMarked(marks, call.unmarked)
 	return call.unmarked, nil
 }
 

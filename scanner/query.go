@@ -51,6 +51,9 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
 		s.pool.Reset()
 	}
+	if conn.Conn().IsClosed() && ctx.Err() == nil {
+		s.pool.Reset() // the other connections are probably lost, too, and each would make another statement fail
+	}
 	return err
 }
 

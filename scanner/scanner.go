@@ -10,6 +10,8 @@ package scanner
 import (
 	"context"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -31,8 +33,8 @@ type Options struct {
 	BehindPooler      bool          // whether a pooler in transaction mode is between relay and server; pgbouncer is detected automatically
 }
 
-// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and the same holds for Prune, for Sweep
-// and for MoveBookmarks. The other methods may be called by any goroutine. The Scanner starts no goroutine, but its connection pool does.
+// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and the same holds for Prune, for Sweep,
+// TakeOver and MoveBookmarks. The other methods may be called by any goroutine. The Scanner starts no goroutine, but its connection pool does.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements
@@ -46,6 +48,10 @@ type Scanner struct {
 
 	searchFromStart atomic.Bool  // whether SearchFromStart was called after the last claim
 	statsResetTime  atomic.Value // when PostgreSQL last reset its statistics, as text; it changes if the server crashes or is replaced
+
+	presence    presence
+	inFlight    inFlight
+	absentSince map[int32]time.Time // since when TakeOver has missed the presence locks of other relays, by this machine's clock
 
 	pauses         string      // the pauses that the last claim of new events has seen
 	lastResumed    pausedEvent // where the next call of ResumeEvents continues
@@ -70,6 +76,7 @@ func New(ctx context.Context, poolConfig *pgxpool.Config, opts Options) (*Scanne
 	}
 	s := &Scanner{opts: opts, statements: statements, candidateLimit: newCandidateLimit(), busyKeys: make(chan string, 100), maxCounted: 50_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
+	s.presence.number = 1 + rand.Int32N(math.MaxInt32)
 	s.setFrontier(frontier{})
 	s.behindPooler.Store(opts.BehindPooler)
 	poolConfig = poolConfig.Copy()

@@ -75,6 +75,9 @@ func (s *Scanner) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	}
 	encoding := conn.PgConn().ParameterStatus("server_encoding")
 	s.asciiOnly.Store(!slices.Contains([]string{"UTF8", "SQL_ASCII", ""}, encoding))
+	if isDirect {
+		return s.LockPresence(ctx, conn)
+	}
 	return nil
 }
 

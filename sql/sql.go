@@ -47,6 +47,7 @@ func templateData(schema string) map[string]any {
 		"doorbell":                 DoorbellLockKey(schema),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
 		"schema_literal":           quoteLiteral(schema),
+		"presence":                 presenceLockClass,
 		"table_literal":            quoteLiteral(pgx.Identifier{schema, "events"}.Sanitize()),
 		"new_literal":              quoteLiteral(pgx.Identifier{schema, "events_new"}.Sanitize()),
 		"due_literal":              quoteLiteral(pgx.Identifier{schema, "events_due"}.Sanitize()),
@@ -54,6 +55,9 @@ func templateData(schema string) map[string]any {
 		"sequence_literal":         quoteLiteral(pgx.Identifier{schema, "events_sequence_seq"}.Sanitize()),
 	}
 }
+
+// presenceLockClass is the first key of the advisory locks that show which relays are alive. The second is the number of the relay.
+const presenceLockClass = 0x6f757462 // "outb"
 
 // DoorbellLockKey returns the key of the advisory lock that a relay holds while it sleeps, that is, while it waits for a notification
 // instead of polling. Writers try this lock to find out whether they have to notify the relay (docs/design.md, "The doorbell"). The key is

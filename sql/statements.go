@@ -16,8 +16,9 @@ type Statements struct {
 	ClaimDue         string
 	ClaimByID        string
 	FindClaimable    string
-	FindExpired      string
-	ExpireLeases     string
+	LockPresence     string
+	FindClaimed      string
+	TakeOver         string
 	RenewLeases      string
 	Mark             string
 	MarkPublished    string

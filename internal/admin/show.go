@@ -26,7 +26,7 @@ type Detail struct {
 	ClaimExpiresAt *time.Time      `json:"claim_expires_at"`      // when the lease of a PUBLISHING event ends
 	LeaseExpiries  int             `json:"lease_expiries"`        // number of attempts during which the relay died or was stopped
 	DueAt          *time.Time      `json:"due_at"`                // for a scheduled or redelivered event, when it became due; otherwise null
-	ClaimedAt      *time.Time      `json:"claimed_at"`            // when the relay that published the event claimed it
+	ClaimedAt      *time.Time      `json:"claimed_at"`            // when the event was last claimed
 	FirstPublished *time.Time      `json:"first_published_at"`    // first published_at, if the event was redelivered since; otherwise null
 	Wake           *string         `json:"wake"`                  // how a relay found the event, such as "notify"
 	Delay          *Delay          `json:"delay"`                 // how long it took to publish the event; null if unknown or not PUBLISHED

@@ -100,6 +100,9 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 	if err != nil {
 		return claim, state, err
 	}
+	if state.MayHaveClaims {
+		signal(d.mayHaveClaims)
+	}
 	d.schedule.recordPoll(began, claim, state)
 	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason) // like those of this lane, new events may use the whole window
 	if _, writersNotify := d.listener.WritersNotify(); writersNotify && wake.isScanAfterSleep() && len(claim.Events) > 0 {
@@ -107,6 +110,9 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 		if d.graceEnded == nil {
 			d.graceEnded = time.After(notificationGrace)
 		}
+	}
+	if state.MayHaveLostWrites {
+		signal(d.sweepNow)
 	}
 	if state.MayResume {
 		signal(d.mayResume)

@@ -12,8 +12,8 @@ import (
 // jobs returns the periodic jobs that end as soon as the relay begins to stop. Run adds renewJob, which has to last longer.
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
-		periodic.Every(r.renewInterval(), r.expireLeases),
-		{Delay: r.sweepInterval(), Run: r.sweep},
+		r.takeoverJob(),
+		{Delay: r.sweepInterval(), Wake: r.sweepNow, Run: r.sweep},
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
 		{Delay: never, Wake: r.mayResume, Run: r.resumeEvents},

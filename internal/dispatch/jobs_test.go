@@ -37,11 +37,11 @@ func TestLeasesAreRenewedDuringSlowPruning(t *testing.T) {
 func TestNoTakeoverWhileTheDatabaseIsReadOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease = time.Minute
-		f := &fakes{}
+		f := &fakes{hasClaims: true}
 		r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.DiscardHandler)}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go periodic.Run(ctx, r.jobs()...)
-		go periodic.Run(ctx, r.renewJob())
+		signal(r.mayHaveClaims)
 		takeovers := func(during time.Duration) (n int) {
 			f.locked(func() { n = f.takeovers })
 			time.Sleep(during)
@@ -76,11 +76,11 @@ func TestFailedTakeoversAreLogged(t *testing.T) {
 		r := New(Options{Lease: time.Minute, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go periodic.Run(ctx, r.jobs()...)
-		go periodic.Run(ctx, r.renewJob())
+		signal(r.mayHaveClaims)
 		time.Sleep(5 * time.Minute)
 		cancel()
 		synctest.Wait()
-		if n := strings.Count(log.String(), "can't take over events whose lease has expired"); n < 3 || n > 6 {
+		if n := strings.Count(log.String(), "can't take over events"); n < 3 || n > 6 {
 			t.Errorf("logged %d times in five minutes:\n%s", n, log.String())
 		}
 	})

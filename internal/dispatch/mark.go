@@ -77,7 +77,7 @@ func (r *Relay) markBatches(ctx context.Context, batches []*batch, markRetry *op
 			break
 		}
 		if !markRetry.waitAfterFailure(ctx, err) {
-			r.opts.Logger.Error("outcomes not saved within the shutdown grace: the events are sent again when their lease ends",
+			r.opts.Logger.Error("outcomes not saved within the shutdown grace: the events are sent again after a takeover",
 				"events", len(marks), "error", err)
 			return false
 		}

@@ -128,20 +128,19 @@ type Relay struct {
 	listener Listener
 
 	window   *window
-	takeover takeoverGuard
 	outage   databaseOutage
 	eventLog throttle.Summary
 	stats    *stats.Stats
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
-	scanInterval atomic.Int64  // in nanoseconds
-	mayResume    chan struct{} // receives a value when events may wait for a pause that has ended
-	pollNow      chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
-	reportNow    chan struct{} // makes the relay save a report at once
+	scanInterval  atomic.Int64  // in nanoseconds
+	mayResume     chan struct{} // receives a value when events may wait for a pause that has ended
+	pollNow       chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
+	reportNow     chan struct{} // makes the relay save a report at once
+	mayHaveClaims chan struct{} // starts the takeover job
+	sweepNow      chan struct{} // makes the relay search for held events that nobody has released
 
-	expiryFailed atomic.Bool // whether the last attempt to take over events has failed
-	expiryLog    throttle.Throttle
-	wereRefused  bool // whether retryRefused has logged refused events; if so, it also logs when there are none any more
+	wereRefused bool // whether retryRefused has logged refused events; if so, it also logs when there are none any more
 }
 
 // New returns a Relay without starting it. If listener is nil, only polling finds events.
@@ -151,7 +150,7 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 	}
 	r := &Relay{
 		opts: opts, table: table, broker: broker, listener: listener,
-		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), takeover: takeoverGuard{lease: opts.Lease},
+		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), mayHaveClaims: make(chan struct{}, 1), sweepNow: make(chan struct{}, 1),
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
 		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
@@ -174,7 +173,7 @@ func (r *Relay) DatabaseError() error { return r.outage.err() }
 
 // Run moves events until ctx is done. Then it claims no more events, waits for the outstanding confirms, makes unconfirmed events PENDING
 // again, and returns within Options.Grace. It returns the number of events whose outcome could not be written to the table in time. These
-// events are sent again when their leases end.
+// events are sent again after a takeover.
 func (r *Relay) Run(ctx context.Context) (unmarked int) {
 	// The last quarter of the grace is reserved for writing outcomes to the table. Events without a confirm at that time become PENDING
 	// again.

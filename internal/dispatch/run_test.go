@@ -39,9 +39,11 @@ type fakes struct {
 
 	suspects        []event.Event
 	renewals        int
-	slowMaintenance time.Duration // the duration of Prune and ExpireLeases
+	slowMaintenance time.Duration // the duration of Prune and TakeOver
 	expireErr       error
-	takeovers       int // calls of ExpireLeases
+	takeovers       int  // calls of TakeOver that may expire leases
+	checks          int  // all calls of TakeOver
+	hasClaims       bool // whether another relay has claimed events
 	released        []string
 }
 
@@ -76,6 +78,7 @@ func (f *fakes) ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limi
 		n := min(limit.Events, len(f.pending))
 		c = scanner.Claim{ID: uuid.New(), Events: f.pending[:n], More: n == limit.Events}
 		f.pending = f.pending[n:]
+		l.MayHaveClaims = n > 0 || f.hasClaims
 		if len(f.suspects) > 0 {
 			l.DueLanes = append(l.DueLanes, scanner.ClaimLane)
 		}
@@ -132,10 +135,16 @@ func (f *fakes) RenewLeases(context.Context, []scanner.ClaimedEvent) (err error)
 	return err
 }
 
-func (f *fakes) ExpireLeases(context.Context) ([]scanner.ExpiredEvent, error) {
-	f.locked(func() { f.takeovers++ })
+func (f *fakes) TakeOver(_ context.Context, expireLeases bool) (result scanner.Takeover, err error) {
+	f.locked(func() {
+		f.checks++
+		if expireLeases {
+			f.takeovers++
+		}
+		result.HasClaims, err = f.hasClaims, errors.Join(f.markErr, f.expireErr)
+	})
 	time.Sleep(f.slowMaintenance)
-	return nil, f.expireErr
+	return result, err
 }
 
 func (f *fakes) Prune(context.Context) (scanner.PruneResult, time.Duration, error) {

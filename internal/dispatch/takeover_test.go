@@ -38,3 +38,25 @@ func TestNoTakeoverRightAfterADatabaseOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestClaimsAreCheckedOnlyWhileThereAreAny(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened()}
+		stop := run(t, f)
+		for _, c := range []struct {
+			hasClaims bool
+			checks    int
+		}{{false, 0}, {true, 60}, {false, 0}} {
+			f.locked(func() { f.hasClaims = c.hasClaims })
+			time.Sleep(2*time.Hour + time.Microsecond)
+			f.locked(func() { f.checks = 0 })
+			time.Sleep(time.Minute)
+			f.locked(func() {
+				if f.checks != c.checks {
+					t.Errorf("%d checks in a minute, want %+v", f.checks, c)
+				}
+			})
+		}
+		stop()
+	})
+}

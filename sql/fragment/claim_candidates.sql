@@ -19,6 +19,8 @@ paused as materialized (
   set status = case when must_wait_for is null then 'PUBLISHING' else status end,
       attempts = attempts + (must_wait_for is null)::int,
       claim_id = case when must_wait_for is null then @claim_id::uuid end,
+      claimed_by = case when must_wait_for is null then @claimed_by::int end,
+      claimed_at = case when must_wait_for is null then now() else claimed_at end,
       claim_expires_at = case when must_wait_for is null then clock_timestamp() + @lease::interval end,
       waits_for = coalesce(must_wait_for, waits_for),
       waits_on = case must_wait_for when 'key' then e.ordering_key

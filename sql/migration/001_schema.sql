@@ -84,6 +84,7 @@ create table {{.schema}}.events (
   finished_at        timestamptz,
   id                 uuid        not null default {{.schema}}.uuid_v7(),
   claim_id           uuid,
+  claimed_by         integer,
   status             {{.schema}}.status not null default 'PENDING',
   waits_for          text collate "C" not null default 'relay',
   waits_on           text collate "C",
@@ -115,13 +116,14 @@ comment on column {{.schema}}.events.rang is 'whether a relay slept when the eve
 comment on column {{.schema}}.events.bulk is 'whether the event gives way to others, as those of a backfill should; null means false';
 comment on column {{.schema}}.events.nacked is 'whether a queue has rejected the event (basic.nack)';
 comment on column {{.schema}}.events.skipped is 'whether the event is DEAD, and later ones with its ordering_key go on without it (--after-dead=continue)';
-comment on column {{.schema}}.events.lease_expiries is 'number of claims that expired without an outcome, because the relay died or was stopped';
+comment on column {{.schema}}.events.lease_expiries is 'number of claims that ended without an outcome, because the relay died or was stopped';
 comment on column {{.schema}}.events.redeliveries is 'how often an operator has sent the event again';
 comment on column {{.schema}}.events.available_at is 'the event is not claimed before this time';
 comment on column {{.schema}}.events.due_at is 'when the event could first be sent, if it was scheduled or redelivered; otherwise null, and created_at is that time';
 comment on column {{.schema}}.events.ordered_from is 'later events with the same ordering_key wait for this one only from this time on; null: from its insert on';
 comment on column {{.schema}}.events.held_at is 'when a relay first found that the event has to wait for an earlier one with the same ordering_key';
-comment on column {{.schema}}.events.claimed_at is 'when the event was claimed by the relay that published it';
+comment on column {{.schema}}.events.claimed_at is 'when the event was last claimed';
+comment on column {{.schema}}.events.claimed_by is 'while the event is PUBLISHING: the number of its relay, as in the advisory lock that shows that the relay is alive; negative if it has no such lock';
 comment on column {{.schema}}.events.first_published_at is 'when the event was first PUBLISHED, if it has been redelivered since';
 comment on column {{.schema}}.events.finished_at is 'when the event became PUBLISHED or DISCARDED; the retention counts from here';
 comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
@@ -449,7 +451,7 @@ begin
       set status = 'PENDING', waits_for = case when cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
           attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
           first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
-          available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
+          available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null, claimed_by = null,
           -- Later events of the key wait for a repeat only when it is due, but must not overtake an event that was not published yet.
           ordered_from = case when e.status = 'PUBLISHED' then s.due when e.skipped or e.ordered_from > began then began else e.ordered_from end,
           redeliveries = e.redeliveries + 1, redeliver_to_queue = redeliver.queue,
@@ -496,7 +498,7 @@ begin
     ), changed as (
       update only {{.schema}}.events e
       set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = clock_timestamp(),
-          claim_id = null, claim_expires_at = null,
+          claim_id = null, claim_expires_at = null, claimed_by = null,
           timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
             'at', clock_timestamp(), 'outcome', 'discarded', 'by', session_user, 'os_user', os_user, 'text', reason))
       from changeable c

@@ -1,4 +1,5 @@
 -- Claims the given events, new or due, after the database has refused to claim them together with others.
+--   @claimed_by   the number of the relay, negative if it holds no presence lock
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the claim
 --   @event_ids   the events
 -- Returns a row for each changed event (fragment/claim_candidates.sql), or one without an event. Each row also has this column:

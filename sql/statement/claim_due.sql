@@ -1,4 +1,5 @@
 -- Claims events whose time has come: scheduled ones, retries, redeliveries, and held events that were released.
+--   @claimed_by   the number of the relay, negative if it holds no presence lock
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the new claim
 --   @lane, @due_from, @due_sequence   where to begin the search
 --   @suspects       true: claim only suspects (fragment/is_suspect.sql); false: leave them out

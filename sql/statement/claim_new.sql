@@ -1,4 +1,5 @@
 -- Claims new events in the order of their sequence numbers, and finds out where the next searches can begin (docs/design.md, "The frontier").
+--   @claimed_by   the number of the relay, negative if it holds no presence lock
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the new claim
 --   @start                      the lowest sequence number of events to claim
 --   @oldest                     the lowest sequence number of events in the index events_new, including claimed ones

@@ -3,7 +3,7 @@
 --   @event_ids, @claim_ids, @since_claims, @wakes
 update only {{.schema}}.events e
 set status = 'PUBLISHED', waits_for = 'nothing', waits_on = null, published_at = now(), finished_at = now(),
-    claim_expires_at = null, redeliver_to_queue = null, claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake
+    claim_expires_at = null, claimed_by = null, redeliver_to_queue = null, claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake
 from unnest(@event_ids::uuid[], @claim_ids::uuid[], @since_claims::float8[], @wakes::text[]) as o (id, claim_id, since_claim, wake)
 where exists (select from pg_trigger
               where tgrelid = {{.table_literal}}::regclass and tgtype & 8 > 0 and tgenabled <> 'D' and not tgisinternal)

@@ -6,6 +6,6 @@
 --   @wakes          why the relay polled the table when it found each event: notify, scan and so on
 update only {{.schema}}.events e
 set status = 'PUBLISHED', waits_for = 'nothing', waits_on = null, published_at = now(), finished_at = now(),
-    claim_expires_at = null, redeliver_to_queue = null, claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake
+    claim_expires_at = null, claimed_by = null, redeliver_to_queue = null, claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake
 from unnest(@event_ids::uuid[], @claim_ids::uuid[], @since_claims::float8[], @wakes::text[]) as o (id, claim_id, since_claim, wake)
 where {{template "has_id.sql" "o.id"}} and e.claim_id = o.claim_id and e.status in ('PUBLISHING', 'PUBLISHED')

@@ -3,6 +3,7 @@
 --   @event_ids   the events
 --   @claim_ids   for each event: the claim that it belongs to
 --   @lease       time until the claims expire
+--   @claimed_by  the number of the relay, negative if it holds no presence lock
 with renewed as materialized (
   select e.ctid as tid
   from unnest(@event_ids::uuid[], @claim_ids::uuid[]) as h (id, claim_id)
@@ -10,6 +11,6 @@ with renewed as materialized (
   for update of e skip locked
 )
 update only {{.schema}}.events e
-set claim_expires_at = clock_timestamp() + @lease::interval
+set claim_expires_at = clock_timestamp() + @lease::interval, claimed_by = @claimed_by::int
 from renewed
 where e.ctid = renewed.tid
