@@ -77,8 +77,11 @@ func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outb
 	return o, nil
 }
 
-// run runs the parts until ctx is done and the events in flight are finished.
+// run runs the parts until ctx is done and the events in flight are finished. If the schema becomes too new, run stops in the same way, and
+// returns a *sql.SchemaError.
 func (o *outbox) run(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	// The connections stay open after ctx is done, because the dispatcher still waits for confirms and marks the last events.
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
@@ -91,14 +94,28 @@ func (o *outbox) run(ctx context.Context) error {
 	}
 	unmarked := 0 // no reason for an error, because these events are sent again after a takeover
 	if ctx.Err() == nil {
-		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job(), o.routingJob()) })
+		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job(), o.routingJob(), o.versionJob(stop)) })
 		if o.listener != nil {
 			goroutines.Go(func() { o.listener.Run(connCtx) })
 		}
 		unmarked = o.dispatcher.Run(ctx)
 	}
 	o.config.Logger.Info("stopped", "cause", context.Cause(ctx), "unsettled", unmarked)
+	if tooNew, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && tooNew.Schema == o.config.Schema {
+		return tooNew
+	}
 	return nil
+}
+
+// versionJob returns the job that calls stop when a migration has made the schema too new for this relay.
+func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
+	return periodic.Every(setupCheckInterval, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
+		defer cancel()
+		if err, ok := errors.AsType[*sql.SchemaError](o.scanner.CheckSchema(ctx)); ok && err.IsTooNew() {
+			stop(err)
+		}
+	})
 }
 
 // waitForDatabase waits until the database answers, or ctx is done. It returns an error only if the schema is missing or has the wrong

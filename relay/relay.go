@@ -66,8 +66,8 @@ func New(config Config) (*Relay, error) {
 // Run relays events until ctx is done. Then it finishes the events in flight, for at most [Config.Grace], closes its connections, and
 // returns nil. While PostgreSQL or RabbitMQ is down, also at the start, Run logs this and waits.
 //
-// Run returns a *[sql.SchemaError] if the outbox is missing or has the wrong version. It returns another error if the metrics can't be
-// registered, or if Run was called before.
+// Run returns a *[sql.SchemaError] if the outbox is missing or has the wrong version, or about ten seconds after a migration has made it
+// too new for this build. It returns another error if the metrics can't be registered, or if Run was called before.
 func (r *Relay) Run(ctx context.Context) error {
 	if r.hasRun.Swap(true) {
 		return errors.New("a relay can run only once: create another one with relay.New")

@@ -81,8 +81,7 @@ func (s *Scanner) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// CheckSchema returns a *sql.SchemaError if the schema's version is older than this build needs. A newer version is no error, because relays of
-// both versions run during a rolling upgrade.
+// CheckSchema returns a *sql.SchemaError if this build can't use the schema (see [sql.ReadVersion]).
 func (s *Scanner) CheckSchema(ctx context.Context) error {
 	_, err := sql.ReadVersion(ctx, s.pool, s.opts.Schema)
 	return err

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/tern/v2/migrate"
 )
 
@@ -18,31 +16,11 @@ import (
 // newer than this build. Migrate calls progress, which may be nil, with a line of text before each migration and before it waits. Several
 // processes may call Migrate at the same time. In that case one of them migrates, and the others wait for it.
 //
-// A migration needs locks on the tables. While it waits for a lock that another session holds, all writers have to wait, too. So Migrate
-// gives up after three seconds, and tries again after a pause. The first pause is one second, and each further one is twice as long, up to 30
-// seconds. Migrate repeats this until it succeeds or ctx is done. It also tries again after a deadlock. Another program that uses tern can
-// cause one: its migration waits for tern's lock, which is the same for all schemas, while CREATE INDEX CONCURRENTLY waits for that statement.
-func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) error {
+// If the schema is from a pre-release build, Migrate changes nothing, and returns a *SchemaError.
+func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) (err error) {
 	if progress == nil {
 		progress = func(string) {}
 	}
-	for pause := time.Second; ; pause = min(2*pause, 30*time.Second) {
-		err := tryMigrate(ctx, conn, schema, progress)
-		var pgErr *pgconn.PgError
-		if err == nil || !errors.As(err, &pgErr) || pgErr.Code != "55P03" && pgErr.Code != "40P01" { // lock_not_available, deadlock_detected
-			return err
-		}
-		progress("another session holds a lock that the migration needs: trying again until it is gone")
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting for a lock that another session holds: %w", err)
-		case <-time.After(pause):
-		}
-	}
-}
-
-// tryMigrate migrates the schema, but returns an error if another session has locked a table.
-func tryMigrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(string)) (err error) {
 	quoted := pgx.Identifier{schema}.Sanitize()
 	// Take an advisory lock first, because two sessions that run `create schema if not exists` at the same time can both try to create the
 	// schema.
@@ -63,6 +41,10 @@ func tryMigrate(ctx context.Context, conn *pgx.Conn, schema string, progress fun
 			return fmt.Errorf("creating schema %s: %w", quoted, err)
 		}
 	}
+	_, versionErr := ReadVersion(ctx, conn, schema)
+	if schemaErr, ok := errors.AsType[*SchemaError](versionErr); ok && schemaErr.isPreRelease() {
+		return schemaErr
+	}
 	m, err := migrate.NewMigrator(ctx, conn, quoted+".schema_version")
 	if err != nil {
 		return fmt.Errorf("creating table %s.schema_version: %w", quoted, err)
@@ -73,6 +55,8 @@ func tryMigrate(ctx context.Context, conn *pgx.Conn, schema string, progress fun
 	switch version, err := m.GetCurrentVersion(ctx); {
 	case err != nil:
 		return fmt.Errorf("reading the version of schema %s: %w", quoted, err)
+	case version > 0 && versionErr != nil && !errors.As(versionErr, new(*SchemaError)):
+		return versionErr
 	case version > Version():
 		progress(fmt.Sprintf("schema %s has version %d, which is newer than this program's %d: it stays as it is", schema, version, Version()))
 		return nil
@@ -97,8 +81,8 @@ func tryMigrate(ctx context.Context, conn *pgx.Conn, schema string, progress fun
 	return nil
 }
 
-// lockMigrations takes the advisory lock that lets only one process migrate. It tries again and again, instead of waiting in a statement.
-// The other process may run CREATE INDEX CONCURRENTLY, which waits for older statements to end, so there would be a deadlock.
+// lockMigrations takes the advisory lock that lets only one process migrate. It tries again and again, instead of waiting in a statement,
+// because a statement that waits holds back vacuum, and may be ended by a timeout.
 func lockMigrations(ctx context.Context, conn *pgx.Conn, key, schema string, progress func(string)) error {
 	for waited := false; ; waited = true {
 		var locked bool
@@ -141,12 +125,10 @@ func PrintMigrations(w io.Writer, schema string) error {
 	}
 	quoted := pgx.Identifier{schema}.Sanitize()
 	fmt.Fprintf(w, "create schema if not exists %s;\n\ncreate table %s.schema_version (version int4 not null);\n", quoted, quoted)
+	fmt.Fprintf(w, "insert into %s.schema_version values (0);\n", quoted)
 	for _, step := range m.Migrations {
-		// The tables are new and empty, so their indexes need no CONCURRENTLY, which would not work in a transaction.
-		statements := strings.ReplaceAll(step.UpSQL, "create index concurrently", "create index")
-		fmt.Fprintf(w, "\n-- %s\nbegin;\n%s\ncommit;\n", step.Name, statements)
+		_, err = fmt.Fprintf(w, "\n-- %s\nbegin;\n%s\nupdate %s.schema_version set version = %d;\ncommit;\n", step.Name, step.UpSQL, quoted, step.Sequence)
 	}
-	_, err = fmt.Fprintf(w, "\ninsert into %s.schema_version values (%d);\n", quoted, len(m.Migrations))
 	return err
 }
 

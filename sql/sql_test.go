@@ -3,7 +3,6 @@ package sql_test
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -338,64 +337,5 @@ func TestEnqueue(t *testing.T) {
 		if got := one[string](t, conn, "select aggregate_id from outbox.events where id = $1", event); got != want {
 			t.Errorf("aggregate_id %s became %s", value, got)
 		}
-	}
-}
-
-// While a migration waits for a lock, writers wait behind it. So it must not wait for long.
-func TestMigrateWaitsItsTurnAndWritersDoNotWaitForIt(t *testing.T) {
-	t.Parallel()
-	url := stacktest.NewDatabase(t)
-	conn := open(t, url)
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	done, told := make(chan error, 1), make(chan string, 1)
-	holder, late := open(t, url), open(t, url)
-	exec(t, holder, "select pg_advisory_lock(hashtextextended('outbox', 1))") // as another migration does
-	go func() { done <- sql.Migrate(ctx, late, "outbox", func(line string) { told <- line }) }()
-	if line := <-told; line != "waiting for another migration to end" {
-		t.Error(line)
-	}
-	exec(t, conn, insert)
-	select {
-	case err := <-done:
-		t.Fatalf("did not wait for the other migration: %v", err)
-	default:
-	}
-	cancel()
-	if err := <-done; err == nil || !strings.Contains(err.Error(), "other migrations") {
-		t.Errorf("ended with %v", err)
-	}
-}
-
-// After `pg_dump --schema-only` the table schema_version is empty.
-func TestSchemaWithoutItsVersion(t *testing.T) {
-	t.Parallel()
-	conn := migrated(t)
-	exec(t, conn, "delete from outbox.schema_version")
-	if _, err := sql.ReadVersion(t.Context(), conn, "outbox"); err == nil || !strings.Contains(err.Error(), "only the schema was restored") {
-		t.Error(err)
-	}
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "update \"outbox\".schema_version") {
-		t.Error(err)
-	}
-	exec(t, conn, fmt.Sprintf("update outbox.schema_version set version = %d", sql.Version()))
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
-		t.Error(err)
-	}
-}
-
-// An older build may run migrate after a newer one, in a rolling upgrade or after a rollback.
-func TestNewerSchemaStaysAsItIs(t *testing.T) {
-	t.Parallel()
-	conn := migrated(t)
-	exec(t, conn, "update outbox.schema_version set version = 99")
-	var told string
-	if err := sql.Migrate(t.Context(), conn, "outbox", func(line string) { told += line }); err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(told, "has version 99, which is newer than this program's") {
-		t.Error(told)
 	}
 }

@@ -8,16 +8,32 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// SchemaError means that the schema contains no outbox, or an outbox of an older version than this build needs.
+// SchemaError means that this build can't use a schema: it contains no outbox, or one that is too old or too new.
 type SchemaError struct {
-	Schema  string
-	Version int32 // the existing version, or 0 if there is no outbox
-	Want    int32 // the version that this build needs
+	Schema      string
+	Version     int32 // the existing version, or 0 if there is no outbox
+	OldestRelay int32 // the version that a build must know to use the schema; 0 if the schema names none
+	Want        int32 // the version that this build knows
 }
 
+// isPreRelease reports whether the schema is from a build before the first release. These builds counted their own versions from 1 to 7,
+// and had no column oldest_relay.
+func (e *SchemaError) isPreRelease() bool { return e.Version > 0 && e.OldestRelay == 0 }
+
+// IsTooNew reports whether the schema needs a newer build.
+func (e *SchemaError) IsTooNew() bool { return e.OldestRelay > e.Want }
+
 func (e *SchemaError) Error() string {
-	if e.Version == 0 {
+	switch {
+	case e.Version == 0:
 		return fmt.Sprintf("schema %q has no outbox: run `outbox-relay migrate` (with the same --schema)", e.Schema)
+	case e.isPreRelease():
+		return fmt.Sprintf("schema %q is from a pre-release build, and can't be used or upgraded; nothing was changed. Drain it with the old "+
+			`binary, create a new schema, and copy the inbox (docs/install.md, "From a pre-release schema"). If the schema belongs to `+
+			"another program, choose another --schema", e.Schema)
+	case e.IsTooNew():
+		return fmt.Sprintf("schema %q has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
+			"upgrade outbox-relay", e.Schema, e.Version, e.OldestRelay, e.Want)
 	}
 	return fmt.Sprintf("schema %q has version %d, this build wants %d: run `outbox-relay migrate`", e.Schema, e.Version, e.Want)
 }
@@ -27,25 +43,28 @@ type querier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
-// ReadVersion returns the version of a schema in the database, or a *SchemaError if it is older than this build needs.
+// ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
+// no error unless the schema says so, because relays of two versions run during a rolling upgrade.
 func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) {
 	schemaErr := &SchemaError{Schema: schema, Want: Version()}
 	table := pgx.Identifier{schema, "schema_version"}.Sanitize()
 	var exists bool
-	if err := db.QueryRow(ctx, "select pg_catalog.to_regclass($1) is not null", table).Scan(&exists); err != nil {
+	if err := db.QueryRow(ctx, "select pg_catalog.to_regclass($1) is not null", pgx.QueryExecModeExec, table).Scan(&exists); err != nil {
 		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
 	}
 	if !exists {
 		return 0, schemaErr
 	}
-	switch err := db.QueryRow(ctx, "select version from "+table).Scan(&schemaErr.Version); {
+	// With to_jsonb the statement also works if the column is missing.
+	query := "select version, coalesce(pg_catalog.jsonb_extract_path_text(pg_catalog.to_jsonb(v), 'oldest_relay')::int, 0) from " + table + " v"
+	switch err := db.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&schemaErr.Version, &schemaErr.OldestRelay); {
 	case errors.Is(err, pgx.ErrNoRows):
 		return 0, fmt.Errorf("%s shows no row: either it is empty, because only the schema was restored (run `outbox-relay migrate`, which says what to do), "+
 			"or row level security hides the row from this role (alter table %[1]s disable row level security)", table)
 	case err != nil:
 		return 0, fmt.Errorf("reading the version of schema %q: %w", schema, err)
 	}
-	if schemaErr.Version < schemaErr.Want {
+	if schemaErr.Version < schemaErr.Want || schemaErr.isPreRelease() || schemaErr.IsTooNew() {
 		return 0, schemaErr
 	}
 	return schemaErr.Version, nil

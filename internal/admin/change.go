@@ -12,6 +12,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // Selection selects the events to redeliver or discard, either by their ids or with a filter.
@@ -331,6 +332,9 @@ func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, oldest
 func (o *Outbox) changeBatch(
 	ctx context.Context, operation, statement string, ids []uuid.UUID, args pgx.StrictNamedArgs, report func([]ChangeResult),
 ) error {
+	if _, err := sql.ReadVersion(ctx, o.db, o.schema); err != nil { // for each batch, because a redelivery at a rate may take hours
+		return fmt.Errorf("%s: %w", operation, o.explain(err))
+	}
 	err := scanner.Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
 		args["event_ids"] = uuidTexts(ids)
 		results, err := query(ctx, o, statement, args, pgx.RowToStructByName[ChangeResult])

@@ -132,7 +132,7 @@ func (c *ChangeFlags) run(ctx context.Context, env *Env, op *operation) error {
 	if !c.DryRun && !c.Yes && !isInteractive {
 		return &UsageError{"nothing was changed: there is no terminal to ask for confirmation; check with --dry-run, and then add --yes"}
 	}
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // CLI is the command line of outbox-relay.
@@ -93,6 +94,21 @@ func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	conn, err := pgx.ConnectConfig(ctx, c)
 	if err != nil {
 		return nil, connection.ExplainError(err)
+	}
+	return conn, nil
+}
+
+// connectToOutbox is like connect, but returns a *sql.SchemaError if this build can't use the schema. If the version can't be read, the
+// command goes on, because the role of a producer has no privilege for that.
+func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
+	conn, err := connect(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	_, err = sql.ReadVersion(ctx, conn, d.Schema)
+	if _, wrongSchema := errors.AsType[*sql.SchemaError](err); wrongSchema {
+		closeConn(ctx, conn)
+		return nil, err
 	}
 	return conn, nil
 }

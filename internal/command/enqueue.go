@@ -85,7 +85,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 		payload := strings.TrimSpace(string(text)) // because echo adds a newline
 		c.Payload = &payload
 	}
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

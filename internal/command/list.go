@@ -41,7 +41,7 @@ func (c *ListCommand) AfterApply(l *config.Loader) error {
 // Run prints the events as a table, or with --output json as one document, {"events": [...], "next": "..."}. The value of "next" is the
 // cursor for --after; it is empty if there are no more events.
 func (c *ListCommand) Run(ctx context.Context, env *Env) error {
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func (c *PruneCommand) AfterApply(l *config.Loader) error {
 
 // Run deletes the events in batches of some thousands, each in its own transaction.
 func (c *PruneCommand) Run(ctx context.Context, env *Env) error {
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

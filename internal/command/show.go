@@ -38,7 +38,7 @@ func (c *ShowCommand) AfterApply() error {
 
 // Run reads the event and prints it.
 func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,10 @@ set local search_path = pg_catalog, pg_temp;
 -- PUBLICATION ... FOR ALL TABLES).
 alter table {{.schema}}.schema_version add primary key (version);
 
+-- A later migration raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
+alter table {{.schema}}.schema_version add column oldest_relay integer not null default 1;
+comment on column {{.schema}}.schema_version.oldest_relay is 'relays and commands must know at least this version of the schema';
+
 -- ==== Events ====
 --
 -- The table of events, its indexes and triggers, and the function enqueue.
