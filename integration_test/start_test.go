@@ -85,7 +85,7 @@ func (p *process) notReady(part string) {
 
 func TestSchemaOfAnyName(t *testing.T) {
 	t.Parallel()
-	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, strings.Repeat("ß", 31) + "x"} {
+	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, `shop@eu $1 $a$ /* :x USING a.b\`, strings.Repeat("ß", 31) + "x"} {
 		t.Run(schema, func(t *testing.T) {
 			t.Parallel()
 			o := newEmptyOutbox(t, schema)
@@ -120,6 +120,18 @@ func TestSchemaOfAnyName(t *testing.T) {
 			if status.Events["PUBLISHED"] != 5 || len(status.Relays) != 1 {
 				t.Errorf("status: %s", said)
 			}
+
+			const id = "01890000-0000-7000-8000-000000000001"
+			o.mustRun(append(enqueue, "--ordering-key=k", "--id="+id)...)
+			o.allPublished()
+			o.mustRun(append(enqueue, "--ordering-key=k", "--delay=1h")...)
+			for _, command := range []string{
+				"doctor --exchange=" + o.exchange, "list", "list --held", "show " + id, "discard --status=PENDING --reason=why --yes",
+				"redeliver --reason=why --yes " + id, "prune --older-than=0s",
+			} {
+				o.mustRun(append(strings.Fields(command), inSchema...)...)
+			}
+			o.allPublished()
 			relay.stop()
 		})
 	}

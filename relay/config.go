@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +16,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/publisher"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // None is the value of [Config.Retention] or [Config.Grace] that means no time at all, because 0 means the default.
@@ -135,8 +135,8 @@ func (c *Config) validate() error {
 	}
 	require(c.Database != nil && c.Database.ConnConfig != nil, "Database is required, and must come from pgxpool.ParseConfig")
 	require(c.Listen == nil || c.Listen.ConnConfig != nil, "Listen must come from pgxpool.ParseConfig")
-	require(len(c.Schema) <= 63 && utf8.ValidString(c.Schema) && !strings.ContainsRune(c.Schema, 0),
-		"Schema is %q: must be at most 63 bytes of UTF-8 without a zero byte", c.Schema)
+	schemaErr := sql.CheckSchemaName(c.Schema)
+	require(schemaErr == nil, "Schema is %q: %v", c.Schema, schemaErr)
 
 	require((len(c.AMQPURLs) == 0) != (c.ReadAMQPURLs == nil), "AMQPURLs or ReadAMQPURLs is required, but not both")
 	hasTLS := false

@@ -18,6 +18,9 @@ import (
 //
 // If the schema is from a pre-release build, Migrate changes nothing, and returns a *SchemaError.
 func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) (err error) {
+	if err := CheckSchemaName(schema); err != nil {
+		return fmt.Errorf("schema %q: %w", schema, err)
+	}
 	if progress == nil {
 		progress = func(string) {}
 	}
@@ -116,6 +119,9 @@ func loadMigrations(m *migrate.Migrator, schema string) error {
 
 // PrintMigrations writes the SQL that Migrate would execute in an empty database to w. It does not connect to a database.
 func PrintMigrations(w io.Writer, schema string) error {
+	if err := CheckSchemaName(schema); err != nil {
+		return fmt.Errorf("schema %q: %w", schema, err)
+	}
 	m, err := migrate.NewMigrator(context.Background(), nil, "")
 	if err != nil {
 		return fmt.Errorf("reading embedded migrations: %w", err)

@@ -9,9 +9,12 @@ import (
 	"embed"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strings"
 	"text/template"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -36,6 +39,21 @@ func render(name, text string, data map[string]any) (string, error) {
 		return "", fmt.Errorf("rendering embedded SQL: %w", err)
 	}
 	return b.String(), nil
+}
+
+// CheckSchemaName returns an error if an outbox can't have this name as its schema. The text of the error begins with "must".
+func CheckSchemaName(name string) error {
+	switch {
+	case name == "" || len(name) > 63: // PostgreSQL's limit for names, NAMEDATALEN - 1
+		return fmt.Errorf("must have 1 to 63 bytes, not %d", len(name))
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
+		return errors.New("must be UTF-8 without a zero byte or another control character")
+	case strings.HasPrefix(name, "pg_"):
+		return errors.New("must not begin with pg_, because PostgreSQL reserves such names")
+	case strings.Contains(name, "$$"):
+		return errors.New("must not contain $$, because that would end the body of an SQL function")
+	}
+	return nil
 }
 
 // templateData returns the values that the SQL files can use, as in {{.schema}}. Names of tables and other objects are quoted as

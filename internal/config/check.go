@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/outbox-relay/outbox-relay/publisher"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // After parsing, kong calls the AfterApply method of each group of settings. These methods check the settings, and add problems to the
@@ -29,13 +29,8 @@ func (g *Log) AfterApply(l *Loader) error {
 // AfterApply checks the settings of PostgreSQL.
 func (d *Database) AfterApply(l *Loader) error {
 	l.checkDatabaseURL("database-url", d.DatabaseURL, d.DatabaseURLFile)
-	switch s := d.Schema; {
-	case s == "" || len(s) > 63: // PostgreSQL's limit for names, NAMEDATALEN - 1
-		l.AddProblem("schema", s, fmt.Sprintf("must have 1 to 63 bytes, not %d", len(s)))
-	case strings.ContainsRune(s, 0) || !utf8.ValidString(s):
-		l.AddProblem("schema", s, "must be UTF-8 without a zero byte")
-	case strings.HasPrefix(s, "pg_"):
-		l.AddProblem("schema", s, "must not begin with pg_, because PostgreSQL reserves such names")
+	if err := sql.CheckSchemaName(d.Schema); err != nil {
+		l.AddProblem("schema", d.Schema, err.Error())
 	}
 	return nil
 }

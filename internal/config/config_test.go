@@ -206,6 +206,8 @@ func TestChecks(t *testing.T) {
 		{"--schema=", "1 to 63 bytes, not 0"},
 		{"--schema=" + strings.Repeat("é", 32), "1 to 63 bytes, not 64"},
 		{"--schema=a\x00b", "zero byte"},
+		{"--schema=a\nb", "control character"},
+		{"--schema=a$$b", "must not contain $$"},
 		{"--schema=a\xffb", "UTF-8"},
 		{"--database-url=mysql://u:p@h/db", "must begin with postgres://"},
 		{"--database-url=postgres://u:p@h/db?sslmode=maybe", "sslmode is invalid"},
