@@ -196,3 +196,13 @@ func TestHostsThatDoNotResolve(t *testing.T) {
 	}
 	relay.stop()
 }
+
+func TestSequenceThatWentBackIsLogged(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.insertDue(newLedger(), "moved", 3, "now() + interval '1 hour'")
+	o.exec("alter sequence outbox.events_sequence_seq restart")
+	relay := o.relay().ready()
+	o.eventually("the log has the cure", func() bool { return strings.Contains(relay.log.String(), "select setval") })
+	relay.stop()
+}

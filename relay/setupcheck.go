@@ -30,6 +30,7 @@ type setupCheck struct {
 	listener *listener.Listener // nil with --wake=none
 	log      *slog.Logger
 
+	sequence      doctor.SequenceCheck
 	problems      map[string]*throttle.Throttle // the checks that fail, by name
 	blockedReason atomic.Value                  // string with the reason why no event can be relayed; "" if events can be relayed
 }
@@ -56,6 +57,11 @@ func (c *setupCheck) check(ctx context.Context) {
 	if err != nil {
 		c.log.Debug("set-up of the database not checked", "error", err) // the relay's own statements fail, too, and their errors are logged
 		return
+	}
+	if f, err := c.sequence.Run(ctx, c.scanner.Pool(), c.schema); err != nil {
+		c.log.Debug("set-up of the database not checked", "error", err)
+	} else {
+		findings = append(findings, f)
 	}
 	blocked := ""
 	for i := range findings {

@@ -36,6 +36,7 @@ grant execute on function outbox.extend_timeline, outbox.search_start, outbox.ne
 -- the schema's owner.
 grant usage on schema outbox to outbox_operator;
 grant select on outbox.events to outbox_operator;
+grant select on sequence outbox.events_sequence_seq to outbox_operator;
 grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk)
   on outbox.events to outbox_operator;
 grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks, outbox.pauses to outbox_operator;

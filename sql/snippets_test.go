@@ -57,6 +57,11 @@ func TestSnippets(t *testing.T) {
 			t.Errorf("%s: %s gives %d, want 1", name, query, n)
 		}
 	}
+	exec(t, conn, "truncate outbox.inbox_sequences; "+insert+"; alter sequence outbox.events_sequence_seq restart")
+	runSnippet(t, url, "psql", snippets["psql sequence"])
+	if !one[bool](t, conn, "select nextval('outbox.events_sequence_seq') > max(sequence) from outbox.events") {
+		t.Error("with an empty inbox the sequence stays behind the events")
+	}
 }
 
 // The archive of docs/commands.md gets the events that are pruned, but not discarded ones.

@@ -79,6 +79,8 @@ type DoctorStatements struct {
 	DoctorFunctions  string
 	DoctorTrigger    string
 	DoctorIndexes    string
+	DoctorSequence   string
+	AdvanceSequence  string
 	DoctorHolders    string
 }
 

@@ -24,6 +24,10 @@ func FindProblems(ctx context.Context, db Database, schema string, relays []admi
 		found = append(found, relayFindings...)
 	}
 	found = append(found, CheckRouting(relays))
+	// An error must not hide the other findings, which may explain it. The command doctor reports it.
+	if f, err := new(SequenceCheck).Run(ctx, db, schema); err == nil {
+		found = append(found, f)
+	}
 	problems := []Finding{}
 	for _, f := range found {
 		if f.Level != OK && !slices.Contains(problems, f) {

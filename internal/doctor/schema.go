@@ -34,7 +34,7 @@ func (c *checker) checkSchema(ctx context.Context) {
 		c.addOK(check, "%q has version %d", c.opts.Schema, version)
 		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
 	}
-	c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents, c.checkVacuum,
+	c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents, c.checkSequencePosition, c.checkVacuum,
 		c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
 }
 

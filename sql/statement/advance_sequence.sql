@@ -1,0 +1,5 @@
+-- Sets the sequence above all numbers that this database knows, with a margin for events that it has lost. The program only prints this
+-- statement, for the owner of the schema.
+select setval({{.sequence_literal}}, 1000000 + greatest(last_value,
+(select max(sequence) from {{.schema}}.events), (select max(sequence) from {{.schema}}.inbox_sequences)))
+from {{.schema}}.events_sequence_seq
