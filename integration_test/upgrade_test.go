@@ -52,6 +52,8 @@ func (o *outbox) mustRun(args ...string) {
 }
 
 // The steps of docs/install.md, "From a pre-release schema".
+//
+//test:slow builds an older revision
 func TestMoveFromPreReleaseSchema(t *testing.T) {
 	t.Parallel()
 	o := newEmptyOutbox(t, "outbox")
@@ -119,6 +121,8 @@ func TestMoveFromPreReleaseSchema(t *testing.T) {
 
 // An upgrade as docs/operations.md describes it, while events flow: first the schema, then one relay after another. There is only one
 // version yet, so the test makes up the migrations. The second one is too new for the relays.
+//
+//test:slow waits until the relays check the version again
 func TestUpgradeWithoutAPause(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

@@ -125,6 +125,9 @@ func TestOrderingKeysThatWait(t *testing.T) {
 	b := newBench(t)
 	check := func(relay *scanner.Scanner, dead, failed, gauge int64) {
 		t.Helper()
+		if _, more, err := relay.Sweep(t.Context()); err != nil || more { // it counts the keys for the gauge
+			t.Fatal(more, err)
+		}
 		g, err := relay.ReadGauges(t.Context())
 		if st := b.status(); err != nil || st.KeysHeldByDead != dead || st.KeysHeldByFailed != failed || g.KeysHeldByDead != gauge {
 			t.Errorf("%d keys wait for a DEAD event, %d for a FAILED one, gauge %d, %v; want %d, %d, %d", st.KeysHeldByDead, st.KeysHeldByFailed,

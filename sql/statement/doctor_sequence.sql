@@ -11,12 +11,16 @@ select next, case when @checked::bigint between 1 and next then 0 else (
     union all
     (select sequence from only {{.schema}}.events order by id desc limit 100)
     union all
-    (select sequence from only {{.schema}}.events where waits_for in ('time', 'destination') order by available_at desc, sequence desc limit 100)
+    select e.sequence
+    from unnest(array['claim', 'time', 'destination', 'capacity']) as lane
+    cross join lateral (select sequence from only {{.schema}}.events
+                        where waits_for = lane and waits_for in ('claim', 'time', 'destination', 'capacity')
+                        order by available_at desc, sequence desc limit 100) e
     union all
     select e.sequence
-    from unnest(array['destination', 'key', 'operator']) as part
+    from unnest(array['key', 'resume', 'operator']) as part
     cross join lateral (select sequence from only {{.schema}}.events
-                        where waits_for = part and waits_for not in ('relay', 'time') and published_at is null
+                        where waits_for = part and waits_for in ('destination', 'key', 'resume', 'operator', 'nothing') and published_at is null
                         order by waits_on desc, sequence desc limit 100) e
     union all
     select e.sequence
