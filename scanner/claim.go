@@ -158,8 +158,7 @@ func (s *Scanner) ClaimDue(ctx context.Context, lane Lane, suspects bool, limit 
 	return result.Claim, hasSuspects, nil
 }
 
-// claim executes a statement that claims events. args and summary contain the arguments and columns that only this statement has. If the
-// statement has found events but changed none, a trigger has prevented it, and claim returns errUnchanged.
+// claim executes a statement that claims events. args and summary contain the arguments and columns that only this statement has.
 func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, limit Limit, args namedArgs, summary columns) (result claimResult, err error) {
 	limit.Events = min(limit.Events, s.candidateLimit.max)
 	args["claim_id"], args["lease"], args["max_events"], args["max_bytes"] = pgUUID(id), s.opts.Lease, limit.Events, limit.Bytes
@@ -174,9 +173,6 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 		return err
 	})
 	changed := len(result.changedIDs)
-	if err == nil && candidates > 0 && changed == 0 {
-		err = errUnchanged
-	}
 	s.candidateLimit.adjust(limit, changed, candidates, err)
 	if errors.Is(err, context.DeadlineExceeded) {
 		s.pool.Reset() // because the other connections are probably lost, too

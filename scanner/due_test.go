@@ -114,3 +114,15 @@ func TestScheduleHoldsWithoutTriggers(t *testing.T) {
 		t.Errorf("published %v, want only the event that is not scheduled", got)
 	}
 }
+
+// An ORM may write its local time to created_at and available_at.
+func TestWrongTimeZoneOfAProducer(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	const local = "now() + interval '2 hours'"
+	table.insert(51, "ordering_key", "'a'", "created_at", local, "available_at", local) // one more than a claim takes
+	table.insert(1, "created_at", local, "available_at", "now() + interval '1 hour'")
+	if got := table.publishAll(table.scanner(defaults())); len(got) != 51 || got[50] != 51 {
+		t.Errorf("published %v, want 1 to 51", got)
+	}
+}

@@ -61,7 +61,7 @@ func readClaim(rows pgx.Rows, summary columns) (result claimResult, err error) {
 			return result, err
 		}
 		result.changedIDs, result.highestSequence = append(result.changedIDs, e.ID), max(result.highestSequence, e.Sequence)
-		if mustWaitFor.String == "time" {
+		if mustWaitFor.String == "time" || mustWaitFor.String == "schedule" {
 			result.nextDue = shorter(result.nextDue, event.ToDuration(-age))
 		}
 		if mustWaitFor.Valid {

@@ -7,10 +7,11 @@ type Lane int
 // The lanes.
 const (
 	ClaimLane       Lane = iota // events that were released, handed back or taken over
-	TimeLane                    // scheduled events, retries, and small redeliveries
+	TimeLane                    // retries, small redeliveries, and events that were due a moment after their insert
+	ScheduleLane                // scheduled events
 	DestinationLane             // events whose exchange or queue did not accept messages
 	CapacityLane                // bulk events, large redeliveries, and events whose pause has ended
 )
 
 // laneNames contains the value of waits_for for each Lane.
-var laneNames = [...]string{ClaimLane: "claim", TimeLane: "time", DestinationLane: "destination", CapacityLane: "capacity"}
+var laneNames = [...]string{ClaimLane: "claim", TimeLane: "time", ScheduleLane: "schedule", DestinationLane: "destination", CapacityLane: "capacity"}

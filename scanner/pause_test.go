@@ -79,3 +79,21 @@ func TestCrowdsWaitInTheirOwnLanes(t *testing.T) {
 		t.Errorf("claimed %v after the release, %v", sequences(claim.Events), err)
 	}
 }
+
+// The events of a key are released into one lane. They give way only if all of them did before.
+func TestLaneOfReleasedEvents(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.insert(2, "ordering_key", "n")
+	first, _ := table.claimNew(s, plenty)
+	table.insert(10, "ordering_key", "1", "bulk", "true")
+	table.insert(10, "ordering_key", "2", "bulk", "n % 2 = 0")
+	table.publishAll(s)
+	table.mark(s, first, event.Mark{Status: event.Published})
+	table.release(s, "1", "2")
+	const lanes = "select string_agg(distinct ordering_key || ' ' || waits_for, ', ') from outbox.events where status = 'PENDING'"
+	if got := one[string](table, lanes); got != "1 capacity, 2 claim" {
+		t.Errorf("keys and lanes: %s", got)
+	}
+}

@@ -77,3 +77,13 @@ func TestSuppressedMarksAreRetried(t *testing.T) {
 		})
 	}
 }
+
+func TestSuppressedEventIsNotOvertaken(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	table.suppress("new.sequence = 1")
+	table.insert(2, "ordering_key", "'a'")
+	if got := table.publishAll(table.scanner(defaults())); len(got) > 0 {
+		t.Errorf("published %v before 1", got)
+	}
+}

@@ -35,7 +35,7 @@ func ExpectedDefinitions(schema string) (*Definitions, error) {
 			"events_pkey": "btree (id)",
 			"events_new":  "btree (sequence) WHERE (waits_for = 'relay'::text)",
 			"events_due": "btree (waits_for, available_at, sequence) WHERE " +
-				"(waits_for = ANY (ARRAY['claim'::text, 'time'::text, 'destination'::text, 'capacity'::text]))",
+				"(waits_for = ANY (ARRAY['claim'::text, 'time'::text, 'schedule'::text, 'destination'::text, 'capacity'::text]))",
 			"events_parked": "btree (waits_for, waits_on, sequence) WHERE " +
 				"((waits_for = ANY (ARRAY['destination'::text, 'key'::text, 'resume'::text, 'operator'::text, 'nothing'::text])) AND " +
 				"(published_at IS NULL))",

@@ -130,7 +130,7 @@ func (e *Event) DescribeWaitsFor() string {
 		return "capacity that live events leave"
 	case e.WaitsFor == "resume":
 		return "the end of a pause"
-	case e.WaitsFor == "time":
+	case e.WaitsFor == "time", e.WaitsFor == "schedule":
 		return "its time (available_at)"
 	case e.WaitsFor == "destination" && e.WaitsOn != nil:
 		return "its destination to accept messages: " + *e.WaitsOn

@@ -47,7 +47,8 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object chec
 -- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
 --   relay         it is new, and the next claim takes it
 --   claim         it was released, handed back or taken over, and the next claim takes it
---   time          until available_at: it is scheduled, or is retried or redelivered
+--   time          until available_at: it is retried or redelivered, or was due a moment after its insert
+--   schedule      until available_at: the producer has scheduled it
 --   capacity      until live events leave room for it: it is bulk, or one of many that were redelivered or resumed
 --   destination   until the destination in waits_on accepts messages again, or until available_at
 --   key           until the earlier events with the ordering key in waits_on are finished; such an event is called held
@@ -92,6 +93,7 @@ create table {{.schema}}.events (
   status             {{.schema}}.status not null default 'PENDING',
   waits_for          text collate "C" not null default 'relay',
   waits_on           text collate "C",
+  held_from          text collate "C",
   ordering_key       varchar(511) collate "C",
   aggregate_type     varchar(255) not null,
   aggregate_id       varchar(255) not null,
@@ -131,8 +133,9 @@ comment on column {{.schema}}.events.claimed_by is 'while the event is PUBLISHIN
 comment on column {{.schema}}.events.first_published_at is 'when the event was first PUBLISHED, if it has been redelivered since';
 comment on column {{.schema}}.events.finished_at is 'when the event became PUBLISHED or DISCARDED; the retention counts from here';
 comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
-comment on column {{.schema}}.events.waits_for is 'relay, claim, time, capacity, destination, key, resume, operator or nothing; while the event is PUBLISHING, what it waited for before';
+comment on column {{.schema}}.events.waits_for is 'relay, claim, time, schedule, capacity, destination, key, resume, operator or nothing; while the event is PUBLISHING, what it waited for before';
 comment on column {{.schema}}.events.waits_on is 'the destination, the ordering key or the paused event type that the event waits for; otherwise null';
+comment on column {{.schema}}.events.held_from is 'what the event waited for before it was last held';
 comment on column {{.schema}}.events.ordering_key is 'the event is published after all earlier events with the same key; null or empty: it waits for none';
 comment on column {{.schema}}.events.redeliver_to_queue is 'the only queue that gets the event, because an operator has redelivered it to this queue; null when it is PUBLISHED';
 comment on column {{.schema}}.events.wake is 'why the relay that published the event looked for events: notify, scan, due, start, reconnect, poll, backlog or bulk (docs/logs.md)';
@@ -141,7 +144,7 @@ comment on column {{.schema}}.events.timeline is 'failed attempts, redeliveries 
 -- Each index costs every INSERT a little, even if the event does not enter it. So all rare states share events_parked: it contains the
 -- events that wait for a destination, a key, a resume or an operator, and DISCARDED ones.
 create index events_new on {{.schema}}.events (sequence) where waits_for = 'relay';
-create index events_due on {{.schema}}.events (waits_for, available_at, sequence) where waits_for in ('claim', 'time', 'destination', 'capacity');
+create index events_due on {{.schema}}.events (waits_for, available_at, sequence) where waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity');
 create index events_parked on {{.schema}}.events (waits_for, waits_on, sequence)
   where waits_for in ('destination', 'key', 'resume', 'operator', 'nothing') and published_at is null;
 create index events_by_key on {{.schema}}.events (ordering_key, ordered_from, sequence) where ordering_key <> '' and finished_at is null and not skipped;
@@ -159,8 +162,8 @@ begin
   end if;
   if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
     new.due_at := new.available_at;
-    if new.available_at operator(pg_catalog.>) (pg_catalog.clock_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}') then
-      new.waits_for := 'time';
+    if new.available_at operator(pg_catalog.>) (pg_catalog.statement_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}') then
+      new.waits_for := 'schedule';
       new.ordered_from := new.available_at;
     end if;
   end if;
@@ -326,6 +329,12 @@ begin
   return waiting;
 end $$;
 
+-- A claim calls this if it could not change an event that it has locked. It has to fail then, or later events of the key would overtake.
+create function {{.schema}}.fail_unchanged() returns boolean language plpgsql as $$
+begin
+  raise 'the row was not changed, because a BEFORE UPDATE trigger returns null for it' using errcode = 'triggered_data_change_violation';
+end $$;
+
 -- Releases the held events of these keys that no longer have to wait: makes them due, and returns their number. If skip_dead is true, they
 -- do not wait for DEAD events. If another session has locked such an event, release waits for the lock. That session may be a claim that
 -- only finds out that the event is held, and nobody else would release the event then.
@@ -349,9 +358,12 @@ begin
   if held is not null then
     perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
     as_of := clock_timestamp();
-    update only {{.schema}}.events
-    set waits_for = case when bulk then 'capacity' else 'claim' end, waits_on = null, available_at = greatest(available_at, as_of)
-    where id = any (held) and waits_for = 'key';
+    -- Events that gave way to others before still do. But those of one key need the same lane, so that one claim takes them all.
+    update only {{.schema}}.events e set waits_for = next.lane, waits_on = null, available_at = as_of
+    from (select id, case when bool_and(held_from in ('capacity', 'schedule')) over key then max(held_from) over key else 'claim' end as lane
+          from only {{.schema}}.events where id = any (held) window key as (partition by ordering_key)
+          order by id) next -- so that two releases lock in the same order
+    where e.id = any (array[next.id]) and e.waits_for = 'key';
     get diagnostics released = row_count;
   end if;
   return released;

@@ -13,4 +13,4 @@ with candidates as materialized (
   for update skip locked
 ), {{template "claim_candidates.sql" .}}
 select candidates, changed.*
-from (select count(*) as candidates from candidates) counted left join changed on true
+from counted left join changed on true

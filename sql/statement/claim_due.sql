@@ -25,4 +25,4 @@ select candidates,
     and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}}
            and id <> all (@skip_ids::uuid[])) as has_suspects,
        changed.*
-from (select count(*) as candidates from candidates) counted left join changed on true
+from counted left join changed on true

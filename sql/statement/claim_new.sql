@@ -46,7 +46,7 @@ with poll as materialized (
   limit @max_events
   for update skip locked
 ), {{template "claim_candidates.sql" .}}
-select (select count(*) from candidates) as candidates, now(), case when row_number() over () = 1 then pg_current_snapshot()::text end as snapshot,
+select (select candidates from counted), now(), case when row_number() over () = 1 then pg_current_snapshot()::text end as snapshot,
        above_xmax, (select pg_sequence_last_value({{.sequence_literal}}::regclass)) as last_sequence,
        oldest, case when row_number() over () = 1 then lanes end as lanes, (select types::text from paused) as pauses,
        @start = 0 and exists (select from only {{.schema}}.events where waits_for = 'resume' and published_at is null) as has_paused_events,

@@ -8,9 +8,9 @@
 --   truncated        whether there may be more, because of the limits
 --   oldest, newest   when the oldest and the newest event were created
 with searched as materialized (
-  select e.* from unnest(array['claim', 'time', 'destination', 'capacity']) as lane cross join lateral (
+  select e.* from unnest(array['claim', 'time', 'schedule', 'destination', 'capacity']) as lane cross join lateral (
     select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome' as outcome, last_error from only {{.schema}}.events
-    where waits_for = lane and waits_for in ('claim', 'time', 'destination', 'capacity') order by available_at limit @max_searched) e
+    where waits_for = lane and waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity') order by available_at limit @max_searched) e
   union all
   (select id, sequence, created_at, status, waits_for, timeline->-1->>'outcome', last_error from only {{.schema}}.events
    where waits_for in ('key', 'resume') and published_at is null order by waits_for, waits_on, sequence limit @max_searched)

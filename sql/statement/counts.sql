@@ -14,10 +14,10 @@ with counted as materialized (
      from only {{.schema}}.events where waits_for = 'relay' order by sequence limit @max_counted)
     union all
     select {{.due_literal}}, part, e.*
-    from unnest(array['claim', 'time', 'destination', 'capacity']) as part
+    from unnest(array['claim', 'time', 'schedule', 'destination', 'capacity']) as part
     cross join lateral (
       select waits_for, status, created_at, available_at, due_at from only {{.schema}}.events
-      where waits_for = part and waits_for in ('claim', 'time', 'destination', 'capacity')
+      where waits_for = part and waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity')
       order by available_at limit @max_counted) e
     union all
     select {{.parked_literal}}, part, e.*

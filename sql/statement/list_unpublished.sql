@@ -14,7 +14,7 @@ from (
    limit @max_events)
   union all
   (select * from only {{.schema}}.events e
-   where e.waits_for in ('claim', 'time', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+   where e.waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
      and {{template "page_by_sequence.sql" .}}
    order by case when @newest_first then e.sequence end desc, e.sequence
    limit @max_events)

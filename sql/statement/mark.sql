@@ -18,7 +18,7 @@
 update only {{.schema}}.events e
 set status = o.status,
     waits_for = case when o.status = 'PUBLISHED' then 'nothing' when o.status = 'DEAD' then 'operator'
-                     when o.destination <> '' then 'destination' when o.delay > 0 then 'time' else 'claim' end,
+                     when o.destination <> '' then 'destination' when e.bulk then 'capacity' when o.delay > 0 then 'time' else 'claim' end,
     waits_on = nullif(o.destination, ''),
     published_at = case when o.status = 'PUBLISHED' then now() end,
     finished_at = case when o.status = 'PUBLISHED' then now() end,

@@ -20,7 +20,7 @@ from (
     where e.waits_for = 'relay' and @statuses::text[] && '{PENDING,PUBLISHING}'
     union all
     select * from only {{.schema}}.events e
-    where e.waits_for in ('claim', 'time', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
+    where e.waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity') and @statuses::text[] && '{PENDING,PUBLISHING,FAILED}'
     union all
     select * from only {{.schema}}.events e
     where e.waits_for in ('key', 'resume') and e.published_at is null and @statuses::text[] && '{PENDING,FAILED}'
