@@ -20,7 +20,17 @@ type Leases interface {
 func (r *Relay) renewInterval() time.Duration { return max(r.opts.Lease/4, 10*time.Millisecond) }
 
 // renewJob returns the job that renews leases. It has to run as long as events are in flight.
-func (r *Relay) renewJob() periodic.Job { return periodic.Every(r.renewInterval(), r.renewLeases) }
+func (r *Relay) renewJob() periodic.Job {
+	return periodic.Job{Delay: r.renewInterval(), Run: func(ctx context.Context) time.Duration {
+		began := time.Now()
+		r.renewLeases(ctx)
+		wait := r.renewInterval() - time.Since(began)
+		if r.outage.err() != nil { // a failed renewal keeps the relay from being ready
+			return min(wait, quickRetryInterval)
+		}
+		return wait
+	}}
+}
 
 // renewLeases renews the leases of events in flight. If there are none, it runs no statement.
 func (r *Relay) renewLeases(ctx context.Context) {

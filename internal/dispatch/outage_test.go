@@ -2,12 +2,17 @@ package dispatch
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // Two stages of the relay fail for ten minutes. One of them succeeds now and then.
@@ -37,4 +42,30 @@ func TestOutageIsLoggedOnceAMinute(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Marks and renewals fail. The outages end at different times between two regular renewals.
+func TestReadyWithinASecondAfterAnOutage(t *testing.T) {
+	for length := 31 * time.Second; length < 3*time.Minute; length += 11 * time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fakes{ready: opened(), verdict: event.Acked, pending: make([]event.Event, 5), markErr: errors.New("refused")}
+			r := New(Options{
+				ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
+				Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			}, f.table(), f, nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			go r.Run(ctx)
+			time.Sleep(length)
+			if r.DatabaseError() == nil {
+				t.Error("ready during the outage")
+			}
+			f.locked(func() { f.markErr = nil })
+			time.Sleep(time.Second)
+			if err := r.DatabaseError(); err != nil {
+				t.Errorf("not ready a second after an outage of %s: %v", length, err)
+			}
+			cancel()
+			synctest.Wait()
+		})
+	}
 }
