@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
@@ -28,7 +29,7 @@ func TestFailOverToAStandby(t *testing.T) {
 	})
 
 	c, l := o.consumeDurably(o.amqpURL), newLedger()
-	relay := o.via(eitherOf(t, first, second), o.amqpURL).relay(hasty...).ready()
+	relay := o.via(eitherOf(t, first.DatabaseURL, second.DatabaseURL), o.amqpURL).relay(hasty...).ready()
 	o.insert(l, "steady", 500)
 	o.reconcile(l, c)
 	o.insert(l, "burst", 3000)
@@ -46,12 +47,41 @@ func TestFailOverToAStandby(t *testing.T) {
 	relay.stop()
 }
 
+// The first host of the URL stops answering. The timeouts for connecting and for claims are longer than the test may take.
+func TestFirstHostIsFrozen(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	first, second := stacktest.NewProxy(t, o.databaseURL), stacktest.NewProxy(t, o.databaseURL)
+	both := o.via(eitherOf(t, first.URL, second.URL)+"&connect_timeout=3600", o.amqpURL)
+	c, l := o.consume(), newLedger()
+	second.Cut()
+	relay := both.relay("--lease=1h", "--scan-interval=200ms").asleep(o)
+	first.Stall()
+	second.Resume(t)
+	o.insert(l, "running", 10)
+	o.reconcile(l, c)
+	relay.ready().stop()
+
+	relay = both.relay(noScan).asleep(o)
+	o.insert(l, "started", 10)
+	o.reconcile(l, c)
+	for _, command := range []string{"status", "migrate"} {
+		if code, said := both.run(command); code != 0 {
+			t.Errorf("%s: exit code %d and %s", command, code, said)
+		}
+	}
+	if _, said := both.run(append([]string{"doctor"}, o.flags()...)...); !strings.Contains(said, "a test notification arrived") {
+		t.Errorf("doctor: %s", said)
+	}
+	relay.stop()
+}
+
 // eitherOf is a URL of whichever of both servers takes writes.
-func eitherOf(t *testing.T, servers ...*stack.Stack) string {
+func eitherOf(t *testing.T, servers ...string) string {
 	t.Helper()
 	var either *url.URL
 	for _, s := range servers {
-		u, err := url.Parse(s.DatabaseURL)
+		u, err := url.Parse(s)
 		must(t, err)
 		if either == nil {
 			either = u
@@ -59,6 +89,6 @@ func eitherOf(t *testing.T, servers ...*stack.Stack) string {
 		}
 		either.Host += "," + u.Host
 	}
-	either.RawQuery += "&target_session_attrs=read-write&connect_timeout=3"
+	either.RawQuery += "&target_session_attrs=read-write"
 	return either.String()
 }

@@ -27,6 +27,7 @@ import (
 // outbox contains the parts of a relay that work on one outbox table.
 type outbox struct {
 	config     *Config
+	primary    *connection.Primary
 	scanner    *scanner.Scanner
 	publisher  *publisher.Publisher
 	listener   *listener.Listener // nil with Config.PollOnly
@@ -37,6 +38,10 @@ type outbox struct {
 
 // openOutbox creates the parts, and connects them with each other. The caller closes the scanner.
 func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outbox, error) {
+	primary := connection.FollowPrimary(c.Database)
+	if c.Listen != nil {
+		connection.FollowPrimary(c.Listen) // needs no Check, because the listener's pings find a dead connection
+	}
 	sc, err := scanner.New(ctx, c.Database, scanner.Options{
 		Schema: c.Schema, Instance: c.Instance, Lease: c.Lease, MaxAttempts: c.MaxAttempts, Retention: max(c.Retention, 0),
 		ContinueAfterDead: c.ContinueAfterDead, BehindPooler: c.Listen != nil, MaxEventBytes: c.MaxEventBytes,
@@ -44,7 +49,7 @@ func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outb
 	if err != nil {
 		return nil, err
 	}
-	o := &outbox{config: c, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry()}
+	o := &outbox{config: c, primary: primary, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry()}
 	var listenerOrNil dispatch.Listener // an interface that contains a nil *Listener would not be nil
 	if !c.PollOnly {
 		o.listener = listener.New(listener.Options{
@@ -89,6 +94,7 @@ func (o *outbox) run(ctx context.Context) error {
 	defer closeConns()
 
 	goroutines.Go(func() { _ = o.publisher.Run(connCtx) })
+	goroutines.Go(func() { periodic.Run(connCtx, periodic.Every(time.Second, o.primary.Check)) })
 	if err := o.waitForDatabase(ctx); err != nil {
 		return err
 	}

@@ -24,6 +24,8 @@ const (
 	apiMaxConns = 2
 	// apiPoolIdleTimeout is the time after which an unused connection of this pool is closed.
 	apiPoolIdleTimeout = time.Minute
+	// apiPingTimeout is the time after which this pool replaces an unused connection that does not answer, as after a fail-over.
+	apiPingTimeout = time.Second
 	// apiReadTimeout is the timeout of their requests that only read events.
 	apiReadTimeout = 15 * time.Second
 )
@@ -35,6 +37,8 @@ func (c *RunCommand) newOperatorHandler(
 	ctx context.Context, relayConfig *relay.Config, mon *monitor, log *slog.Logger,
 ) (handler http.Handler, closePool func(), err error) {
 	poolConfig := connection.ForRelay(relayConfig.Database, sql.ApplicationName(c.Schema, relayConfig.Instance))
+	connection.FollowPrimary(poolConfig)
+	poolConfig.PingTimeout = apiPingTimeout
 	poolConfig.MaxConns, poolConfig.MaxConnIdleTime = apiMaxConns, apiPoolIdleTimeout
 	poolConfig.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // no prepared statements, so that a transaction-mode pooler works
 	db, err := pgxpool.NewWithConfig(ctx, poolConfig)

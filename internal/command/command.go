@@ -91,7 +91,7 @@ func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := pgx.ConnectConfig(ctx, c)
+	conn, err := connection.Connect(ctx, c)
 	if err != nil {
 		return nil, connection.ExplainError(err)
 	}

@@ -81,6 +81,9 @@ func ExplainError(err error) error {
 // ShortenError puts a connection error of pgx into one line. The original has a line for each address that pgx has tried, and often
 // two if TLS is optional.
 func ShortenError(err error) error {
+	if errs, ok := errors.AsType[hostErrors](err); ok {
+		return errors.New(errs.Error())
+	}
 	var connectErr *pgconn.ConnectError
 	if !errors.As(err, &connectErr) {
 		return err

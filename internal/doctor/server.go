@@ -65,7 +65,7 @@ func (c *checker) checkServer(ctx context.Context) {
 func connect(ctx context.Context, c *pgx.ConnConfig) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	conn, err := pgx.ConnectConfig(ctx, c)
+	conn, err := connection.Connect(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %s: %w", connection.Redact(c.Host), connection.ShortenError(err))
 	}
