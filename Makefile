@@ -30,8 +30,8 @@ test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_U
 	scripts/servers gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
 
 test-slow: test-setup ## the other tests, which take long or need more programs; PACKAGES=./publisher/ for some
-	scripts/servers chromium gcc libc6-dev libfaketime pgbouncer prometheus python3-pika python3-psycopg -- \
-		bin/with-servers scripts/test slow $(PACKAGES)
+	scripts/servers chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
+		python3-etcd python3-pika python3-psycopg -- bin/with-servers scripts/test slow $(PACKAGES)
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \

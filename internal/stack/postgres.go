@@ -94,12 +94,17 @@ func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 	return nil
 }
 
-// postgresBin returns the folder with PostgreSQL's programs: POSTGRES_BIN if it is set, or else the newest of Debian's packages, which are
-// not in PATH, or else the folder of the initdb in PATH.
+// postgresBin returns the folder with PostgreSQL's programs: POSTGRES_BIN if it is set, or else installedPostgresBin.
 func postgresBin() (string, error) {
 	if bin := os.Getenv("POSTGRES_BIN"); bin != "" {
 		return bin, nil
 	}
+	return installedPostgresBin()
+}
+
+// installedPostgresBin returns the folder with the programs of the newest of Debian's packages, which are not in PATH, or else the folder
+// of the initdb in PATH.
+func installedPostgresBin() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(found) > 0 {
 		newest := slices.MaxFunc(found, func(a, b string) int { return majorVersion(a) - majorVersion(b) })
