@@ -115,7 +115,7 @@ func TestMoveFromPreReleaseSchema(t *testing.T) {
 	o.exec("update outbox.events set routing_key = 'good' where status = 'DEAD'")
 	o.mustRun("redeliver", "--status=DEAD", "--reason=corrected", "--yes")
 	o.eventually("all events arrive but the scheduled one", func() bool { return c.events() == 4 })
-	await("aggregate_id = 'scheduled' and waits_for = 'time' and available_at > now() + interval '23 hours'")
+	await("aggregate_id = 'scheduled' and waits_for = 'schedule' and available_at > now() + interval '23 hours'")
 	relay.stop()
 }
 

@@ -12,9 +12,9 @@ select next, case when @checked::bigint between 1 and next then 0 else (
     (select sequence from only {{.schema}}.events order by id desc limit 100)
     union all
     select e.sequence
-    from unnest(array['claim', 'time', 'destination', 'capacity']) as lane
+    from unnest(array['claim', 'time', 'schedule', 'destination', 'capacity']) as lane
     cross join lateral (select sequence from only {{.schema}}.events
-                        where waits_for = lane and waits_for in ('claim', 'time', 'destination', 'capacity')
+                        where waits_for = lane and waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity')
                         order by available_at desc, sequence desc limit 100) e
     union all
     select e.sequence
