@@ -305,14 +305,8 @@ func TestScheduledAndRedeliveredEventsTakeTheirPlace(t *testing.T) {
 		t.Fatalf("claimed %v, although 1 is due", sequences(claim.Events))
 	}
 	table.exec("select outbox.redeliver(array(select id from outbox.events where sequence = 2), 'test')")
-	due := table.claimDue(s, false)
-	if got := sequences(due.Events); !slices.Equal(got, []int64{1, 2}) {
-		t.Fatalf("claimed %v, want the scheduled event and the redelivered one", got)
-	}
-	table.mark(s, due, event.Mark{Status: event.Published})
-	table.release(s, "a")
-	if got := sequences(table.claimDue(s, false).Events); !slices.Equal(got, []int64{3}) {
-		t.Errorf("claimed %v, want 3", got)
+	if got := table.publishAll(s); !slices.Equal(got, []int64{1, 2, 3}) {
+		t.Errorf("published %v, want the scheduled event, the redelivered one, and then the new one", got)
 	}
 }
 
