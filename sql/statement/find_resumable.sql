@@ -5,7 +5,7 @@
 -- row, with a null id and the highest possible sequence number.
 with first as materialized (
   select waits_on as event_type, sequence from only {{.schema}}.events
-  where waits_for = 'resume' and published_at is null and (waits_on, sequence) > (@after_pause::text, @after_sequence::bigint)
+  where waits_for = 'resume' and published_at is null and (waits_on, sequence) operator(pg_catalog.>) (@after_pause::text, @after_sequence::bigint)
   order by waits_on, sequence limit 1
 )
 select first.event_type as pause, e.id, coalesce(e.sequence, 9223372036854775807) as sequence

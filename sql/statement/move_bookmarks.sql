@@ -20,7 +20,7 @@ with still_open as materialized (
   left join lateral (
     select e.ordered_from, e.sequence from only {{.schema}}.events e
     where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
-      and (e.ordered_from, e.sequence) >= (start.timed_from, start.timed_sequence) and e.ordered_from < least(@polled_at, now())
+      and (e.ordered_from, e.sequence) operator(pg_catalog.>=) (start.timed_from, start.timed_sequence) and e.ordered_from < least(@polled_at, now())
     order by e.ordered_from, e.sequence limit 1) timed on true
 ), deleted as (
   delete from {{.schema}}.bookmarks
