@@ -19,8 +19,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// One relay with default settings lives through three fail-overs while events flow. No event is lost, and each key keeps its order.
-// The times are only logged.
+// One relay with default settings lives through three fail-overs while events flow. No event is lost, each key keeps its order, and no
+// attempt is spent. The times are only logged.
 //
 //test:slow needs Patroni and etcd, and waits twice until the leader's lock expires
 func TestPatroniFailOver(t *testing.T) {
@@ -147,6 +147,9 @@ func (f *failOvers) endure(name string, leader, standby *stack.PatroniNode, faul
 		if deliveries[i].Before(deliveries[i-failOverKeys]) {
 			t.Errorf("%s: event %d has overtaken event %d with the same key", name, i, i-failOverKeys)
 		}
+	}
+	if n := f.count("select count(*) from outbox.events where attempts > 1"); n > 0 {
+		t.Errorf("%s: %d events have spent an attempt", name, n)
 	}
 	f.relay.asleep(f.outbox) // the listener has found the new primary, too
 }
