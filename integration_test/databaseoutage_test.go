@@ -37,8 +37,8 @@ func TestDatabaseServerOutages(t *testing.T) {
 		}
 	}
 	o.endure(t, "database", relay, l, c, []outage{
-		{name: "restarted", begin: func(tb testing.TB) { must(tb, servers.Postgres.Stop(ctx)) }, end: start, costs: true},
-		{name: "killed", begin: func(tb testing.TB) { must(tb, servers.Postgres.Kill()) }, end: start, costs: true},
+		{name: "restarted", begin: func(tb testing.TB) { must(tb, servers.Postgres.Stop(ctx)) }, end: start},
+		{name: "killed", begin: func(tb testing.TB) { must(tb, servers.Postgres.Kill()) }, end: start},
 		{
 			name:  "read-only",
 			begin: configure("alter system set default_transaction_read_only = on"),
@@ -49,7 +49,7 @@ func TestDatabaseServerOutages(t *testing.T) {
 			must(tb, os.WriteFile(filepath.Join(servers.Dir, "postgres", "standby.signal"), nil, 0o600))
 			start(tb)
 			o.pool.Reset()
-		}, end: func(tb testing.TB) { o.of(tb).exec("select pg_promote()") }, costs: true},
+		}, end: func(tb testing.TB) { o.of(tb).exec("select pg_promote()") }},
 		{name: "disk full", begin: func(tb testing.TB) {
 			o := o.of(tb)
 			must(tb, servers.Postgres.LimitFileSize(int64(o.count("select pg_relation_size('outbox.events')"))))
@@ -80,11 +80,11 @@ func TestDatabaseConnectionOutages(t *testing.T) {
 		o.of(tb).exec("select pg_terminate_backend(pid) from pg_stat_activity where usename = 'relay'")
 	}
 	o.endure(t, "database", relay, l, c, []outage{
-		{name: "backends terminated", begin: terminate, end: func(testing.TB) {}, brief: true, costs: true},
+		{name: "backends terminated", begin: terminate, end: func(testing.TB) {}, brief: true},
 		{name: "too many connections", begin: func(tb testing.TB) {
 			o.of(tb).exec("alter role relay connection limit 0")
 			terminate(tb)
-		}, end: func(tb testing.TB) { o.of(tb).exec("alter role relay connection limit -1") }, writable: true, costs: true, setup: true},
+		}, end: func(tb testing.TB) { o.of(tb).exec("alter role relay connection limit -1") }, writable: true, setup: true},
 		{name: "server full", begin: func(tb testing.TB) {
 			leave = crowd(guest)
 			relay.signal(syscall.SIGSTOP) // or it could be quicker than the guests to take a connection that becomes free
@@ -101,9 +101,9 @@ func TestDatabaseConnectionOutages(t *testing.T) {
 		}, end: func(tb testing.TB) {
 			relay.meets(tb, "remaining connection slots are reserved")
 			leave()
-		}, costs: true},
-		{name: "port refuses", begin: func(testing.TB) { proxy.Cut() }, end: proxy.Resume, writable: true, costs: true},
-		{name: "stalled", begin: func(testing.TB) { proxy.Stall() }, end: proxy.Resume, writable: true, costs: true},
+		}},
+		{name: "port refuses", begin: func(testing.TB) { proxy.Cut() }, end: proxy.Resume, writable: true},
+		{name: "stalled", begin: func(testing.TB) { proxy.Stall() }, end: proxy.Resume, writable: true},
 	})
 	relay.stop()
 }

@@ -15,9 +15,6 @@ type outage struct {
 	alarm      bool // the connection stays, and the broker takes nothing on it
 	setup      bool // the relay may say that the database is not set up as it needs it
 	writable   bool // the database takes events meanwhile
-	// costs tells that attempts may be spent on what was in flight: the database went away between committing a claim or a mark and
-	// saying so, or forgot it. The lease ends such a claim.
-	costs bool
 }
 
 // hasty settings let a relay find out soon that nobody answers.
@@ -77,7 +74,7 @@ func (o *outbox) endureOne(part string, relay *process, l *ledger, c *consumer, 
 	relay.ready()
 	t.Logf("%d events waited at its end and were consumed %s later; %d were repeated so far", left,
 		time.Since(returned).Round(time.Millisecond), duplicates)
-	o.nobodyPays(outage.costs)
+	o.nobodyPays(false)
 	o.saidLittle(relay, mark, part, outage, int(time.Since(began).Minutes()))
 }
 
@@ -107,7 +104,7 @@ func (o *outbox) nobodyPays(mayCost bool) {
 	case !mayCost:
 		o.tb.Errorf("%d events have paid for the outage", n)
 	default:
-		o.tb.Logf("%d events paid an attempt: the relay was never told that it had them, or that they were marked", n)
+		o.tb.Logf("%d events paid an attempt: their relay ended before it could mark them", n)
 		if n > inFlight || count("attempts - lease_expiries <> 1") > 0 {
 			o.tb.Errorf("%d events have paid, want those alone whose lease had ended, at most %d", n, inFlight)
 		}
@@ -144,7 +141,7 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 	delete(said, late)
 	for message, n := range said {
 		limit := map[string]int{
-			"events handed back, no attempt spent": 8, "took over events: their relay died or was stopped": 4,
+			"events handed back, no attempt spent":                                        8,
 			"lease lost: another relay has taken these events and may have sent them too": 4,
 		}[message]
 		if part == "database" && (strings.HasPrefix(message, "listener is ") || slices.Contains(onceInAnOutage, message)) {

@@ -62,7 +62,7 @@ func TestPasswordsChangeWhileTheRelayRuns(t *testing.T) {
 	o.eventually("events flow again", func() bool { return c.events() > seen+100 })
 	stop()
 	o.reconcile(l, c)
-	o.nobodyPays(true) // a connection may have been closed after a claim was committed, and before the relay was told
+	o.nobodyPays(false)
 	relay.stop()
 	relay.keptSecret(secretURLs...)
 }

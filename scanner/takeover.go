@@ -61,13 +61,15 @@ func (r *claimedRow) event() ClaimedEvent { return ClaimedEvent{r.ID.Bytes, r.Cl
 // Call it each second while events are claimed, from one goroutine at a time. It fails if the database is read-only. The result is valid
 // even with an error.
 func (s *Scanner) TakeOver(ctx context.Context, expireLeases bool) (Takeover, error) {
+	began := time.Now()
 	claimed, err := s.findClaimed(ctx)
 	s.recordAbsent(claimed) // after an error the count begins anew, because the others may have the same trouble
 	if err != nil {
 		return Takeover{}, err
 	}
 	result := Takeover{HasClaims: len(claimed) > 0, HasAbsent: len(s.absentSince) > 0}
-	abandoned := s.selectAbandoned(claimed, expireLeases)
+	wasStalled := time.Since(began) > max(s.opts.Lease/4, time.Second) // then renewals may have been stalled, too
+	abandoned := s.selectAbandoned(claimed, expireLeases && !wasStalled)
 	for _, e := range s.refused.dueForRetry(takingOver) {
 		if !slices.ContainsFunc(claimed, func(r claimedRow) bool { return r.ID.Bytes == e.id }) { // the event has changed since
 			s.refused.remove(e.id)

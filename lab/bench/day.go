@@ -36,6 +36,9 @@ func day(ctx context.Context, b *bench) error {
 				return fmt.Errorf("%s: %w", d.name, err)
 			}
 		}
+		if b.parts.MatchString(killedPart) {
+			return b.reportKilled(ctx)
+		}
 		return nil
 	})
 }
@@ -44,7 +47,7 @@ func dayParts() (names []string) {
 	for _, d := range disturbances {
 		names = append(names, d.name)
 	}
-	return names
+	return append(names, killedPart)
 }
 
 // reportDisturbance measures a disturbance and its control, which has the same load without the mishap, and adds both to the report.

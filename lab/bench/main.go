@@ -60,6 +60,10 @@ var scenarioParts = map[string][]string{"day": dayParts(), "compare": comparePar
 func main() { os.Exit(run()) }
 
 func run() int {
+	if len(os.Args) > 1 && os.Args[1] == "run" {
+		fmt.Fprintln(os.Stderr, "bench:", runRiver(os.Args[2:]))
+		return 1
+	}
 	var b bench
 	selected := flag.String("run", "", "run only scenarios whose name matches this regular expression; a second one after a slash selects parts: day/snapshot")
 	flag.IntVar(&b.rounds, "rounds", 3, "rounds, of which the medians are printed")

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"os"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -112,6 +114,7 @@ func (riverJobs) start(ctx context.Context, sb *sandbox) (running, error) {
 	river.AddWorker(workers, &publishWorker{ch: ch, exchange: sb.name})
 	client, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
 		Queues:        map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 1000}},
+		ID:            strconv.Itoa(os.Getpid()),
 		FetchCooldown: time.Millisecond,
 		Workers:       workers,
 		Logger:        quiet,

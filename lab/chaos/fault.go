@@ -18,7 +18,7 @@ import (
 type fault struct {
 	kind            string
 	target          target
-	mayFailAttempts bool // claims may expire or their results be lost, so that attempts count as failed
+	mayFailAttempts bool // relays may die or look dead, so that attempts count as failed
 	// inject causes the fault, and returns when it is over: when the server answers again, the process continues, or the proxy forwards.
 	inject func(ctx context.Context, f *faultEnv, r *rand.Rand) error
 }
@@ -58,8 +58,8 @@ var faults = []fault{
 	{"broker forbids publishing", brokerLinks, false, forbidPublishing},
 	{"broker exchange deleted", brokerLinks, true, deleteExchange},
 	{"broker queues full", brokerLinks, false, limitQueues},
-	{"database killed", database, true, restartDatabase(true)},
-	{"database restarted", database, true, restartDatabase(false)},
+	{"database killed", database, false, restartDatabase(true)},
+	{"database restarted", database, false, restartDatabase(false)},
 	{"database frozen", database, true, freezeDatabase},
 	{"database table locked", database, true, lockTable},
 	{"database read-only", database, false, makeReadOnly},
