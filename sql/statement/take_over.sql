@@ -7,11 +7,14 @@
 --   @reconnected_at        when this relay last came back after it had lost all its sessions; null if never
 --   @max_attempts          attempts after which an event is DEAD
 -- Returns the id, event_type, aggregate_id, attempts and new status of each event.
-with abandoned as materialized (
+with last_outage as (
+  -- PostgreSQL resets its statistics when it recovers from a crash. A time may be in the future if the clock was set back.
+  select max(ended_at) as ended_at
+  from unnest(array[@reconnected_at::timestamptz, pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time()]) ended_at
+  where ended_at <= now()
+), abandoned as materialized (
   select e.ctid as tid,
-         -- PostgreSQL resets its statistics when it recovers from a crash.
-         case when o.is_lost or e.claimed_at < greatest(@reconnected_at::timestamptz, pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time())
-                then 'PENDING'
+         case when o.is_lost or e.claimed_at < (select ended_at from last_outage) then 'PENDING'
               when attempts >= @max_attempts and lease_expiries > 0 then 'DEAD'
               else 'FAILED' end as new_status
   from unnest(@event_ids::uuid[], @claim_ids::uuid[], @expires::timestamptz[], @are_lost::bool[]) as o (id, claim_id, expires, is_lost)
