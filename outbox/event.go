@@ -58,33 +58,32 @@ type Event struct {
 	// Ordered sets the ordering key to AggregateType and AggregateID, so that the events of each aggregate are published in order.
 	Ordered bool
 
+	// Bulk makes the event give way to others, so that a backfill does not delay live events. Later events with the same ordering key still
+	// wait for it.
+	Bulk bool
+
 	// By default the relay publishes the event right after the commit. To publish it later, set one of these fields. The times are those of
 	// the database's clock.
 	Delay       time.Duration // time from the beginning of the transaction until the event is published
 	AvailableAt time.Time     // the event is not published before this time
 }
 
-// allInsertArgs returns the parameters of the insert statement, one slice for each event. The last parameter is the ordering key. It is
-// left out if no event has one, so that the statement also works if an older relay has created the table, without the ordering_key column.
+// allInsertArgs returns the parameters of the insert statement, one slice for each event.
 // Events without a trace context get that of ctx.
 func allInsertArgs(ctx context.Context, events []Event) ([][]any, error) {
 	trace := propagation.MapCarrier{}
 	propagation.TraceContext{}.Inject(ctx, trace)
 	rows := make([][]any, len(events))
-	needsOrderingKey := slices.ContainsFunc(events, func(e Event) bool { return e.orderingKey() != "" })
 	for i := range events {
 		var err error
 		if rows[i], err = events[i].insertArgs(trace); err != nil {
 			return nil, fmt.Errorf("event %d of %d, %.100q: %w", i+1, len(events), events[i].EventType, err)
 		}
-		if needsOrderingKey {
-			rows[i] = append(rows[i], nullIfEmpty(events[i].orderingKey()))
-		}
 	}
 	return rows, nil
 }
 
-// insertArgs returns the event's parameters for the insert statement, without the ordering key. If the event's headers contain no trace
+// insertArgs returns the event's parameters for the insert statement. If the event's headers contain no trace
 // context, insertArgs adds the given one.
 func (e *Event) insertArgs(trace propagation.MapCarrier) ([]any, error) {
 	if err := e.validate(); err != nil {
@@ -110,7 +109,7 @@ func (e *Event) insertArgs(trace propagation.MapCarrier) ([]any, error) {
 	}
 	return []any{
 		id, e.AggregateType, e.AggregateID, e.EventType, payload, nullIfEmpty(e.ContentType), headers, nullIfEmpty(e.RoutingKey),
-		e.Exchange, availableAt, e.Delay.Seconds(),
+		e.Exchange, nullIfEmpty(e.orderingKey()), e.Bulk, availableAt, e.Delay.Seconds(),
 	}, nil
 }
 

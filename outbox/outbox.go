@@ -57,7 +57,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, events ...Event) error {
 	}
 	var batch pgx.Batch
 	for _, row := range rows {
-		batch.Queue(s.insertStatement(1, len(row)), row...)
+		batch.Queue(s.insertStatement(1), row...)
 	}
 	return s.explainError(tx.SendBatch(ctx, &batch).Close())
 }
@@ -73,22 +73,19 @@ func (s Schema) EnqueueSQL(ctx context.Context, tx *sql.Tx, events ...Event) err
 		return err
 	}
 	for chunk := range slices.Chunk(rows, maxEventsPerInsert) {
-		if _, err := tx.ExecContext(ctx, s.insertStatement(len(chunk), len(chunk[0])), slices.Concat(chunk...)...); err != nil {
+		if _, err := tx.ExecContext(ctx, s.insertStatement(len(chunk)), slices.Concat(chunk...)...); err != nil {
 			return s.explainError(err)
 		}
 	}
 	return nil
 }
 
-// insertStatement returns the statement that inserts the given number of events. Each event has 11 parameters, or 12 with an ordering key.
+// insertStatement returns the statement that inserts the given number of events.
 // The parameter of the payload has no cast to jsonb, because users may have changed the type of the column.
-func (s Schema) insertStatement(eventCount, parametersPerEvent int) string {
-	const plainColumns = 9 // number of columns before available_at; they have one parameter each, and available_at has two
-	hasOrderingKey := parametersPerEvent > plainColumns+2
-	columns := "id, aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange, available_at"
-	if hasOrderingKey {
-		columns += ", ordering_key"
-	}
+func (s Schema) insertStatement(eventCount int) string {
+	const plainColumns = 11 // number of columns before available_at; they have one parameter each, and available_at has two
+	const parametersPerEvent = plainColumns + 2
+	const columns = "id, aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange, ordering_key, bulk, available_at"
 	var b strings.Builder
 	fmt.Fprintf(&b, "insert into %s (%s) values ", pgx.Identifier{string(s), "events"}.Sanitize(), columns)
 	for i := range eventCount {
@@ -101,9 +98,6 @@ func (s Schema) insertStatement(eventCount, parametersPerEvent int) string {
 			fmt.Fprintf(&b, "$%d, ", first+p)
 		}
 		fmt.Fprintf(&b, "coalesce($%d::timestamptz, now()) + make_interval(secs => $%d)", first+plainColumns, first+plainColumns+1)
-		if hasOrderingKey {
-			fmt.Fprintf(&b, ", $%d", first+plainColumns+2)
-		}
 		b.WriteByte(')')
 	}
 	return b.String()

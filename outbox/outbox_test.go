@@ -92,7 +92,7 @@ func TestEveryFieldArrives(t *testing.T) {
 		full := outbox.Event{
 			ID: id, AggregateType: "order", AggregateID: "17", EventType: "order.placed", Payload: []byte(`{"b":1,  "b":2}`),
 			ContentType: "x/y", Headers: map[string]any{"a": 1, "b": []string{"c"}}, RoutingKey: "key", Exchange: new(""),
-			Delay: 90 * time.Minute, OrderingKey: "customer/7",
+			Delay: 90 * time.Minute, OrderingKey: "customer/7", Bulk: true,
 		}
 		at := time.Now().Add(time.Hour).Truncate(time.Microsecond)
 		later := newEvent("18")
@@ -106,13 +106,13 @@ func TestEveryFieldArrives(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		const row = "select concat_ws('|', aggregate_type, aggregate_id, event_type, payload, headers, coalesce(routing_key, 'null'), " +
-			"coalesce(exchange, 'null'), coalesce(content_type, 'null'), status, available_at - created_at, coalesce(ordering_key, 'null')) from "
+			"coalesce(exchange, 'null'), coalesce(content_type, 'null'), status, available_at - created_at, coalesce(ordering_key, 'null'), bulk) from "
 		got := queryOne[string](t, pool, row+table+" where id = $1", id)
-		if got != `order|17|order.placed|{"b":1,  "b":2}|{"a": 1, "b": ["c"]}|key||x/y|PENDING|01:30:00|customer/7` {
+		if got != `order|17|order.placed|{"b":1,  "b":2}|{"a": 1, "b": ["c"]}|key||x/y|PENDING|01:30:00|customer/7|t` {
 			t.Errorf("%s: %s", name, got)
 		}
 		got = queryOne[string](t, pool, row+table+" where aggregate_id = '19' order by sequence desc limit 1")
-		if got != `order|19|order.placed|{}|null|null|null|PENDING|00:00:00|null` {
+		if got != `order|19|order.placed|{}|null|null|null|PENDING|00:00:00|null|f` {
 			t.Errorf("%s: %s", name, got)
 		}
 		if got := queryOne[time.Time](t, pool, "select max(available_at) from "+table+" where aggregate_id = '18'"); !got.Equal(at) {

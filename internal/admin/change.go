@@ -83,6 +83,8 @@ type PreviewGroup struct {
 const (
 	// batchSize is the maximum number of events that are changed in one transaction, which takes some tens of milliseconds.
 	batchSize = 1000
+	// A redelivery of more than maxLiveRedelivery events gives way to live events. The SQL function redeliver has the same limit.
+	maxLiveRedelivery = 100
 	// maxCheckedEvents is the maximum number of events for which Preview looks for problems, such as a wrong order. If a filter selects more,
 	// Preview counts all of them, but looks only at the newest.
 	maxCheckedEvents = 10_000
@@ -253,11 +255,14 @@ func (o *Outbox) Redeliver(ctx context.Context, s Selection, options ChangeOptio
 		size, rate = int(min(max(options.Rate, 1), batchSize)), options.Rate
 	}
 	var nextBatchAt time.Time
+	total := 0
 	args := pgx.StrictNamedArgs{
 		"reason": options.Reason, "rate": rate, "os_user": nullIfEmpty(options.OSUser), "queue": nullIfEmpty(options.Queue),
 		"statuses": s.Filter.statusTexts(),
 	}
 	return o.forEachBatch(ctx, s, size, true, func(ids []uuid.UUID) error {
+		total += len(ids)
+		args["bulk"] = total > maxLiveRedelivery // so that a small last batch does not overtake the others
 		if err := sleepUntil(ctx, nextBatchAt); err != nil {
 			return err
 		}

@@ -52,6 +52,7 @@ var wakeTexts = map[string]string{
 	"reconnect": "a relay that had just reconnected to PostgreSQL or RabbitMQ",
 	"poll":      "a relay that was awake",
 	"backlog":   "a relay that had more events than it could send at once",
+	"bulk":      "a relay that had capacity left beside live events",
 }
 
 // explainLateClaim returns the probable reason why a relay claimed the event late.
@@ -77,7 +78,16 @@ func (d *Detail) explainLateClaim() string {
 	case "due":
 		return "no relay had time for it when it was due"
 	case "backlog":
-		return "many events came before it, or RabbitMQ confirmed them slowly"
+		return "many events came before it, or RabbitMQ confirmed them slowly. If they were a backfill, insert such events with " +
+			"bulk = true, so that they give way"
+	case "bulk":
+		switch {
+		case d.Bulk:
+			return "it is bulk, so it gave way to live events; it may also have been paused"
+		case d.Redeliveries > 0:
+			return "it was redelivered with many others, so it gave way to live events, or it was paused"
+		}
+		return "its type or the whole outbox was paused: the audit says by whom, and why"
 	}
 	return ""
 }

@@ -30,6 +30,9 @@ func TestDelay(t *testing.T) {
 		"no relay ran":            {published("start", "1 hour", "1 s", "900 ms"), 3599, 0.1, "started", "no relay was running"},
 		"database was away":       {published("reconnect", "1 min", "0", "0"), 60, 0, "reconnected", "was away"},
 		"backlog":                 {published("backlog", "1 min", "0", "0"), 60, 0, "more events", "many events"},
+		"backfill without bulk":   {published("backlog", "1 min", "0", "0"), 60, 0, "more events", "bulk = true"},
+		"bulk":                    {published("bulk", "1 min", "0", "0", "bulk", "true"), 60, 0, "capacity", "it is bulk"},
+		"paused":                  {published("bulk", "1 min", "0", "0"), 60, 0, "capacity", "outbox was paused"},
 		"slow confirm":            {published("notify", "5.001 s", "5 s", "0"), 0.001, 5, "notification", "RabbitMQ took long"},
 		"failed attempts": {
 			published("due", "1 min", "1 ms", "0", "timeline", `'[{"n": 1, "outcome": "returned"}]'`), 59.999, 0.001, "due", "earlier attempts failed",

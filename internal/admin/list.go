@@ -24,6 +24,7 @@ type Event struct {
 	AggregateType string       `json:"aggregate_type"`
 	AggregateID   string       `json:"aggregate_id"`
 	OrderingKey   *string      `json:"ordering_key"` // null or empty if the event never has to wait for others
+	Bulk          bool         `json:"bulk"`         // whether the producer has said that the event gives way to others
 	Attempts      int          `json:"attempts"`
 	Redeliveries  int          `json:"redeliveries"`
 	Queue         *string      `json:"redeliver_to_queue"` // the only queue that gets the event, if an operator has chosen one; otherwise null

@@ -195,6 +195,9 @@ func (d *Detail) describeNextStep() string {
 			}
 			return fmt.Sprintf("PENDING: will be sent in %s", wait)
 		}
+		if d.WaitsFor == "capacity" {
+			return "PENDING: gives way to live events, and will be sent after the bulk, redelivered and resumed events before it"
+		}
 		return "PENDING: will be sent as soon as a relay can"
 	case event.Publishing:
 		if left := toRoundedDuration(d.LeaseEndsIn); left > 0 {

@@ -29,6 +29,7 @@ type EnqueueCommand struct {
 	RoutingKey    *string           `name:"routing-key" placeholder:"KEY" help:"Routing key of the message; if not given, the relay makes it from its --routing-key."`
 	Exchange      *string           `name:"exchange" placeholder:"NAME" help:"Exchange for the message; if not given, the relay's --exchange. If empty, AMQP's default exchange, where the routing key is the name of a queue."`
 	Delay         time.Duration     `name:"delay" placeholder:"DURATION" help:"Publish the event only after this time, such as 10m."`
+	Bulk          bool              `name:"bulk" help:"Let the event give way to others, as the events of a backfill should."`
 	ID            string            `name:"id" placeholder:"UUID" help:"Id of the event; if not given, a new UUID."`
 	ContentType   *string           `name:"content-type" placeholder:"TYPE" help:"Content type of the message; if not given, it depends on the type of the payload column."`
 	Output
@@ -118,11 +119,11 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string
 		aggregate_type => @aggregate_type::text, aggregate_id => @aggregate_id::text, event_type => @event_type::text,
 		payload => @payload::text::json, headers => @headers::jsonb, routing_key => @routing_key::text,
 		exchange => @exchange::text, id => @id::uuid, content_type => @content_type::text, ordering_key => @ordering_key::text,
-		available_at => case when @delay::float8 > 0 then now() + make_interval(secs => @delay::float8) end)::text`,
+		bulk => @bulk::boolean, available_at => case when @delay::float8 > 0 then now() + make_interval(secs => @delay::float8) end)::text`,
 		pgx.NamedArgs{
 			"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
 			"payload": *c.Payload, "headers": headers, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
-			"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(),
+			"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
 		}).Scan(&id)
 	return id, err
 }

@@ -71,6 +71,9 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	printLine("type", replaceControls(d.Type))
 	printLine("aggregate", replaceControls(d.AggregateType+"/"+d.AggregateID))
 	printLine("sequence", fmt.Sprint(d.Sequence))
+	if d.Bulk {
+		printLine("bulk", "yes: it gives way to live events")
+	}
 	if key := orEmpty(d.OrderingKey); key != "" {
 		printLine("ordering key", replaceControls(key))
 	}

@@ -178,10 +178,12 @@ func (r *Relay) logLate(b *batch, marks []event.Mark) {
 		cause = "confirm"
 	case slowest.Held:
 		cause = "order"
+	case b.reason == ReasonBacklog:
+		cause = "behind a backlog; if that is a backfill, insert its events with bulk = true"
 	}
 	r.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, late,
 		"event_id", slowest.ID, "event_type", slowest.Type, "aggregate_id", slowest.AggregateID, "attempt", slowest.Attempt,
-		"wake", b.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", b.claim.ID)
+		"wake", b.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", b.claim.ID, "cause", cause)
 }
 
 // delay returns how long the event waited for a relay and for RabbitMQ. A relay that is notified or awake claims an event as soon as its

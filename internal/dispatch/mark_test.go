@@ -23,6 +23,8 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 		want          []string // parts of the only line; nil if there is no line
 	}{
 		{ReasonScan, 4 * time.Second, 10 * time.Millisecond, event.Acked, []string{"events were late\" events=10", "before_claim=4s after_claim=10ms", "wake=scan"}},
+		{ReasonBacklog, 4 * time.Second, time.Millisecond, event.Acked, []string{"events were late", "behind a backlog", "bulk = true"}},
+		{ReasonBulk, time.Minute, time.Millisecond, event.Acked, nil},
 		{ReasonNotify, time.Millisecond, 3 * time.Second, event.Acked, []string{"events were late", "before_claim=1ms after_claim=3s"}},
 		{ReasonNotify, time.Minute, 10 * time.Millisecond, event.Acked, nil}, // does not count as late, because its transaction was open
 		{ReasonScan, 10 * time.Millisecond, 10 * time.Millisecond, event.Acked, nil},

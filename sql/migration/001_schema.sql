@@ -434,7 +434,8 @@ create function {{.schema}}.redeliver(
   reason  text,
   rate    float8 default null,
   os_user text   default null,
-  queue   text   default null
+  queue   text   default null,
+  bulk    boolean default false -- whether the events give way to live ones even if there are at most 100
 ) returns table (event_id uuid, done boolean, remark text)
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$
@@ -464,7 +465,7 @@ begin
       from changeable c join given g on g.id = c.id
     ), changed as (
       update only {{.schema}}.events e
-      set status = 'PENDING', waits_for = case when cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
+      set status = 'PENDING', waits_for = case when redeliver.bulk or cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
           attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
           first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
           available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null, claimed_by = null,
