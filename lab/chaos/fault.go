@@ -32,6 +32,7 @@ const (
 	database
 	brokerLinks
 	databaseLinks
+	pauses
 )
 
 // faultEnv is what a fault can use to do its work.
@@ -69,6 +70,7 @@ var faults = []fault{
 	{"database links stalled", databaseLinks, true, breakProxies((*slot).toDatabase, (*stack.Proxy).Stall)},
 	{"database links forgotten", databaseLinks, true, breakProxies((*slot).toDatabase, (*stack.Proxy).StallOpen)},
 	{"listener stalled", databaseLinks, false, breakProxies((*slot).toDatabase, (*stack.Proxy).StallListeners)},
+	{"events paused", pauses, false, pauseEvents},
 }
 
 // clusterFaults are additional faults of a RabbitMQ cluster. They stop only one node at a time.

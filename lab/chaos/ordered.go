@@ -27,7 +27,8 @@ create table chaos.applied (stream integer primary key, position bigint not null
 insert into chaos.written (stream) select generate_series(1, %d);
 insert into chaos.applied (stream) select stream from chaos.written;`, streams)
 
-// insertOrdered inserts n events with the ordering key of the transaction's stream.
+// insertOrdered inserts n events with the ordering key of the transaction's stream. A stream mixes live and bulk events of two types,
+// so that events have to wait for bulk and paused ones.
 func (w *writer) insertOrdered(ctx context.Context, tx pgx.Tx, t *transaction, n int) error {
 	if t.stream == 0 {
 		t.stream = 1 + w.random.IntN(streams) // only one for each transaction, so that writers can't deadlock
@@ -38,11 +39,12 @@ func (w *writer) insertOrdered(ctx context.Context, tx pgx.Tx, t *transaction, n
 	}
 	_, err := tx.Exec(ctx, `with stream as (
 			update chaos.written set position = position + $2 where stream = $3 returning stream, position - $2 as before)
-		insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
-		select 'chaos', number::text, 'ordered.event', json_build_object('number', number, 'filler', repeat('x', $4),
-		       'stream', stream, 'position', before + number - $1 + 1), 'stream ' || stream
+		insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, routing_key, bulk)
+		select 'chaos', number::text, $5::text, json_build_object('number', number, 'filler', repeat('x', $4),
+		       'stream', stream, 'position', before + number - $1 + 1), 'stream ' || stream, 'ordered.event', $6::boolean
 		from stream, generate_series($1::bigint, $1::bigint + $2::bigint - 1) as event (number)
-		order by event.number`, first, n, t.stream, w.size(n))
+		order by event.number`, first, n, t.stream, w.size(n),
+		pick(w.random, []string{"ordered.event", "ordered.other"}), w.random.IntN(10) == 0)
 	return err
 }
 

@@ -128,3 +128,17 @@ func execute(ctx context.Context, conn *pgx.Conn, statements ...string) error {
 	}
 	return nil
 }
+
+// pauseEvents pauses the outbox or an event type, and then perhaps another. It ends the pauses one after the other.
+func pauseEvents(ctx context.Context, f *faultEnv, r *rand.Rand) (err error) {
+	all := []string{"null", "'ordered.event'", "'ordered.other'", "'chaos.single'", "'chaos.batch'"}
+	scopes := []string{pick(r, all), pick(r, all)}
+	for _, action := range []string{"pause", "resume"} {
+		for _, scope := range scopes {
+			sleep(ctx, randomUpTo(r, 3*time.Second))
+			f.logf("%s %s", action, scope)
+			err = errors.Join(err, f.restore(ctx, fmt.Sprintf("select outbox.%s(%s, 'chaos')", action, scope)))
+		}
+	}
+	return err
+}

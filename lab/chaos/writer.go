@@ -205,9 +205,9 @@ func (w *writer) insert(ctx context.Context, tx pgx.Tx, t *transaction, n int) e
 	for i := range n {
 		t.numbers = append(t.numbers, first+i)
 	}
-	_, err := tx.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
-		select 'chaos', n::text, 'chaos.batch', json_build_object('number', n, 'filler', repeat('x', $3))
-		from generate_series($1::bigint, $2::bigint) n`, first, first+n-1, w.size(n))
+	_, err := tx.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, bulk)
+		select 'chaos', n::text, 'chaos.batch', json_build_object('number', n, 'filler', repeat('x', $3)), $4
+		from generate_series($1::bigint, $2::bigint) n`, first, first+n-1, w.size(n), w.random.IntN(2) == 0)
 	return err
 }
 
@@ -220,8 +220,8 @@ func (w *writer) enqueue(ctx context.Context, tx pgx.Tx, t *transaction, delay t
 	}
 	_, err := tx.Exec(ctx, `select outbox.enqueue('chaos', $1::bigint::text, 'chaos.single',
 		json_build_object('number', $1::bigint, 'filler', repeat('x', $2)),
-		available_at => case when $3::float8 > 0 then clock_timestamp() + make_interval(secs => $3) end)`,
-		number, w.size(1), delay.Seconds())
+		available_at => case when $3::float8 > 0 then clock_timestamp() + make_interval(secs => $3) end, bulk => $4)`,
+		number, w.size(1), delay.Seconds(), w.random.IntN(10) == 0)
 	return err
 }
 
