@@ -133,3 +133,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations: {summary: "No relay has been scraped for five minutes"}
+
+  - name: a pause is forgotten, and bulk drains for half an hour
+    interval: 1m
+    input_series:
+      - {series: 'outbox_oldest_pending_age_seconds{instance="r"}', values: '0x70'}
+      - {series: 'outbox_events{instance="r", status="PENDING"}', values: '0+2000x70'}
+      - {series: 'outbox_oldest_pause_age_seconds{instance="r"}', values: '0+60x70'}
+      - {series: 'outbox_oldest_bulk_age_seconds{instance="r"}', values: '0+60x70'}
+      - {series: 'outbox_events_claimed_total{instance="r", reason="bulk"}', values: '0+1000x30 30000x40'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: OutboxBacklogGrows}
+      - {eval_time: 30m, alertname: OutboxBulkStalled}
+      - {eval_time: 30m, alertname: OutboxPausedTooLong}
+      - eval_time: 45m
+        alertname: OutboxBulkStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: r}
+            exp_annotations: {summary: "Bulk events wait, but r has claimed none for ten minutes"}
+      - eval_time: 70m
+        alertname: OutboxPausedTooLong
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: r}
+            exp_annotations: {summary: "Events have been paused for 1h 10m 0s, says r: was the pause forgotten?"}

@@ -166,6 +166,11 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	o.reconcile(l, c)
 	b.click("Overview", "All is well") // the page renews itself until then
 
+	b.do(chromedp.Navigate("http://"+relay.httpAddr+"/ui/pauses"), chromedp.SendKeys("input[name=event_type]", "order.sent"),
+		chromedp.SendKeys(`//form[.//input[@name="event_type"]]//input[@name="reason"]`, "wrong prices\r"))
+	b.see("Event type order.sent is paused")
+	b.picture("pauses")
+
 	var id string
 	if err := o.pool.QueryRow(t.Context(), "select id::text from "+o.events+" limit 1").Scan(&id); err != nil {
 		t.Fatal(err)
@@ -180,7 +185,7 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	}
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "events": "events?status=DEAD&status=PENDING", "event": "events/" + id,
-		"held": "held", "audit": "audit", "preview": "change?action=discard&status=DEAD",
+		"held": "held", "pauses": "pauses", "audit": "audit", "preview": "change?action=discard&status=DEAD",
 	} {
 		b.do(chromedp.Navigate("http://" + relay.httpAddr + "/ui/" + path))
 		width, err := chromedp.Run(b.ctx, chromedp.Evaluate[int]("document.documentElement.scrollWidth"))

@@ -52,7 +52,7 @@ type gaugeCollector struct {
 	readGauges func(context.Context) (scanner.Gauges, error)
 	log        *slog.Logger
 
-	events, oldestPending, oldestTransaction, heldKeys *prometheus.Desc
+	events, oldestPending, oldestBulk, oldestPause, oldestTransaction, heldKeys *prometheus.Desc
 
 	mu         sync.Mutex
 	latest     scanner.Gauges // result of the last query
@@ -68,7 +68,11 @@ func newGaugeCollector(readGauges func(context.Context) (scanner.Gauges, error),
 		events: prometheus.NewDesc("outbox_events", "Number of events in the table, by status. PUBLISHED is PostgreSQL's estimate, and so "+
 			"is PENDING above fifty thousand.", []string{"status"}, nil),
 		oldestPending: prometheus.NewDesc("outbox_oldest_pending_age_seconds",
-			"Age of the oldest event that is due but not PUBLISHED, or that RabbitMQ did not accept. 0 if there is none.", nil, nil),
+			"Age of the oldest event that is due but not PUBLISHED, or that RabbitMQ did not accept. Paused and bulk events are left out. "+
+				"0 if there is none.", nil, nil),
+		oldestBulk: prometheus.NewDesc("outbox_oldest_bulk_age_seconds",
+			"Time for which the oldest event has waited that gives way to live ones. 0 if there is none.", nil, nil),
+		oldestPause: prometheus.NewDesc("outbox_oldest_pause_age_seconds", "Age of the oldest pause. 0 if nothing is paused.", nil, nil),
 		oldestTransaction: prometheus.NewDesc("outbox_oldest_transaction_age_seconds",
 			"Age of the oldest open transaction in the database. Vacuum can't remove rows that were deleted after it began. Transactions of "+
 				"other roles are included only if the relay's role has pg_read_all_stats.", nil, nil),
@@ -81,6 +85,8 @@ func newGaugeCollector(readGauges func(context.Context) (scanner.Gauges, error),
 func (g *gaugeCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- g.events
 	ch <- g.oldestPending
+	ch <- g.oldestBulk
+	ch <- g.oldestPause
 	ch <- g.oldestTransaction
 	ch <- g.heldKeys
 }
@@ -95,6 +101,8 @@ func (g *gaugeCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(g.events, prometheus.GaugeValue, float64(values.Events[s]), string(s))
 	}
 	ch <- prometheus.MustNewConstMetric(g.oldestPending, prometheus.GaugeValue, orZero(values.OldestPendingAgeSeconds))
+	ch <- prometheus.MustNewConstMetric(g.oldestBulk, prometheus.GaugeValue, orZero(values.OldestBulkAgeSeconds))
+	ch <- prometheus.MustNewConstMetric(g.oldestPause, prometheus.GaugeValue, orZero(values.OldestPauseAgeSeconds))
 	ch <- prometheus.MustNewConstMetric(g.oldestTransaction, prometheus.GaugeValue, orZero(values.OldestTransactionAgeSeconds))
 	ch <- prometheus.MustNewConstMetric(g.heldKeys, prometheus.GaugeValue, float64(values.KeysHeldByDead))
 }

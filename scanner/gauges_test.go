@@ -86,3 +86,18 @@ func TestGaugesKnowHeldEvents(t *testing.T) {
 		t.Errorf("%+v, %v; want %d keys, 1000 more events, and an hour", g, err, keys)
 	}
 }
+
+func TestPausedAndBulkEventsAreNotLate(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.exec("select outbox.pause('paused', 'test'), outbox.enqueue('t', 1, 'paused', '{}', ordering_key => '1')")
+	table.insert(1, "bulk", "true", "ordering_key", "2")
+	table.insert(2, "ordering_key", "n") // held behind these two
+	table.claimNew(s, plenty)
+	table.sweep(s)
+	g, err := s.ReadGauges(t.Context())
+	if err != nil || g.Events[event.Pending] != 4 || g.OldestPendingAgeSeconds != nil || g.OldestBulkAgeSeconds == nil || g.OldestPauseAgeSeconds == nil {
+		t.Errorf("%+v, %v", g, err)
+	}
+}

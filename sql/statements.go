@@ -56,6 +56,9 @@ type OperatorStatements struct {
 	FindRefusal        string
 	Redeliver          string
 	Discard            string
+	Pause              string
+	Resume             string
+	ListPauses         string
 	SortNewestFirst    string
 	CountPrunable      string
 	CountFailures      string

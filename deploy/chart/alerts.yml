@@ -15,7 +15,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} events on {{ $labels.instance }} have failed and wait for a retry; there have been some for ten minutes"
-      - alert: OutboxBacklogGrows # and some events are late: many that are scheduled for later are no backlog
+      - alert: OutboxBacklogGrows # and some events are late: scheduled, paused and bulk events are no backlog
         expr: >-
           outbox_events{status="PENDING"} > 10000 and deriv(outbox_events{status="PENDING"}[10m]) > 0
           and on(instance) outbox_oldest_pending_age_seconds > 10
@@ -23,6 +23,17 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanize }} events wait on {{ $labels.instance }}, and more are added than published"
+      - alert: OutboxBulkStalled
+        expr: outbox_oldest_bulk_age_seconds > 600 unless on(instance) increase(outbox_events_claimed_total{reason="bulk"}[10m]) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Bulk events wait, but {{ $labels.instance }} has claimed none for ten minutes"
+      - alert: OutboxPausedTooLong
+        expr: outbox_oldest_pause_age_seconds > 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: "Events have been paused for {{ $value | humanizeDuration }}, says {{ $labels.instance }}: was the pause forgotten?"
       - alert: OutboxEventsDead
         expr: outbox_events{status="DEAD"} > 0
         for: 1m

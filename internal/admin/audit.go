@@ -9,18 +9,19 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// AuditEntry is a row of the audit table: a redelivery or a discard by an operator. If an operator changes many events at once, there is
+// AuditEntry is a row of the audit table: a change by an operator. If an operator changes many events at once, there is
 // one entry for each batch of them.
 type AuditEntry struct {
-	ID       int64
-	At       time.Time
-	Action   string      // redeliver or discard
-	DBUser   string      // the operator's database role
-	OSUser   *string     // the operator's user name on the client machine; nil if it is unknown
-	Reason   string      // why the operator changed the events
-	Queue    *string     // the queue, if the events were redelivered to only one; otherwise nil
-	Events   int         // number of changed events
-	EventIDs []uuid.UUID // ids of the first maxAuditIDs changed events
+	ID        int64
+	At        time.Time
+	Action    string      // redeliver, discard, pause or resume
+	EventType *string     // the type that was paused or resumed; nil for the whole outbox, and for other actions
+	DBUser    string      // the operator's database role
+	OSUser    *string     // the operator's user name on the client machine; nil if it is unknown
+	Reason    string      // why the operator changed the events
+	Queue     *string     // the queue, if the events were redelivered to only one; otherwise nil
+	Events    int         // number of changed events
+	EventIDs  []uuid.UUID // ids of the first maxAuditIDs changed events
 }
 
 // maxAuditIDs is the maximum number of ids in AuditEntry.EventIDs.

@@ -43,7 +43,7 @@ func (o *Outbox) Select(ctx context.Context, params FilterParams, isRedelivery b
 	return o.pinIDs(ctx, s)
 }
 
-// ChangeOptions are the options of Redeliver and Discard.
+// ChangeOptions are the options of Redeliver, Discard, Pause and Resume.
 type ChangeOptions struct {
 	Reason string // why the operator changes the events; saved in the audit table and in the timeline of each event
 	OSUser string // the operator's user name on the client machine, saved in addition to the database role

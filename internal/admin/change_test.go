@@ -102,6 +102,7 @@ func (b *bench) check(statement string, want map[event.Status]string) {
 	args := pgx.StrictNamedArgs{"reason": "why", "os_user": nil, "statuses": nil}
 	if statement == b.sql.Redeliver {
 		args["rate"], args["queue"] = nil, nil
+		args["bulk"] = false
 	}
 	err := b.changeBatch(b.tb.Context(), "trying", statement, ids, args, func(results []ChangeResult) {
 		for i, got := range errorTexts(results) {

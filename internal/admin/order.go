@@ -14,6 +14,7 @@ import (
 type EarlierEvent struct {
 	ID     uuid.UUID    `json:"id"`
 	Status event.Status `json:"status"`
+	Type   string       `json:"event_type"`
 }
 
 // readWaits sets d.Earlier and d.WaitingEvents, if the event has an ordering key.
@@ -24,6 +25,7 @@ func (d *Detail) readWaits(ctx context.Context, o *Outbox) error {
 	type waits struct {
 		EarlierID     *uuid.UUID
 		EarlierStatus *event.Status
+		EarlierType   *string
 		WaitingEvents int
 	}
 	args := pgx.StrictNamedArgs{"event_id": d.ID.String(), "max_counted": MaxCountedWaiting}
@@ -33,7 +35,7 @@ func (d *Detail) readWaits(ctx context.Context, o *Outbox) error {
 	}
 	d.WaitingEvents = row.WaitingEvents
 	if row.EarlierID != nil {
-		d.Earlier = &EarlierEvent{*row.EarlierID, *row.EarlierStatus}
+		d.Earlier = &EarlierEvent{*row.EarlierID, *row.EarlierStatus, *row.EarlierType}
 	}
 	return nil
 }
@@ -46,6 +48,9 @@ func (d *Detail) describeWait() string {
 			d.Status)
 	}
 	text := fmt.Sprintf("%s: waits for event %s, which has the same ordering key and is %s", d.Status, earlier.ID, earlier.Status)
+	if len(d.Pauses) > 0 && earlier.Status != event.Dead {
+		return text + "; " + d.describePauses()
+	}
 	switch earlier.Status {
 	case event.Failed:
 		return fmt.Sprintf("%s. That one will be tried again by itself. To try it at once: outbox-relay redeliver %s --reason WHY",

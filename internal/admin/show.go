@@ -32,6 +32,7 @@ type Detail struct {
 	Delay          *Delay          `json:"delay"`                 // how long it took to publish the event; null if unknown or not PUBLISHED
 	HeldAt         *time.Time      `json:"held_at"`               // when a relay first found that the event waits for an earlier one
 	Earlier        *EarlierEvent   `json:"earlier_event"`         // the event that this one waits for, if it is held; otherwise null
+	Pauses         []Pause         `json:"pauses"`                // the pauses that stop this event, or the one that it waits for
 	WaitingEvents  int             `json:"waiting_events"`        // number of events that wait for this one, at most MaxCountedWaiting
 	RelayNotified  bool            `json:"rang"`                  // whether the insert notified a relay; it does so only if a relay is idle
 	Timeline       []TimelineEntry `json:"timeline"`              // failed attempts, redeliveries and the discard, the oldest first
@@ -142,6 +143,9 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if err := d.readWaits(ctx, o); err != nil {
 		return nil, err
 	}
+	if err := d.readPauses(ctx, o); err != nil {
+		return nil, err
+	}
 	refusals, err := query(ctx, o, o.sql.FindRefusal, pgx.StrictNamedArgs{"event_id": id.String()}, pgx.RowToAddrOfStructByName[Refusal])
 	if err != nil {
 		return nil, fmt.Errorf("looking for event %s in the reports of relays: %w", id, o.explain(err))
@@ -180,6 +184,9 @@ func (d *Detail) describeNextStep() string {
 	if r := d.Refusal; r != nil {
 		return fmt.Sprintf("%s: the database returned an error to relay %s while %s: %s. Fix the cause; the relay tries again by itself, at "+
 			"least once a minute", d.Status, r.Relay, r.While, r.Error)
+	}
+	if len(d.Pauses) > 0 && d.Earlier == nil {
+		return fmt.Sprintf("%s: is not sent, because %s", d.Status, d.describePauses())
 	}
 	if d.IsHeld() {
 		return d.describeWait()

@@ -22,7 +22,8 @@ type Status struct {
 	// count them.
 	PublishedIsEstimated bool `json:"published_is_estimated"`
 	// OldestPendingAgeSeconds is the age of the oldest event that should already be PUBLISHED. It counts from when the event could first
-	// be sent, whatever it waits for; for a FAILED event, from when its retry was due. It is null if there is no such event.
+	// be sent; for a FAILED event, from when its retry was due. It is null if there is no such event. Paused and bulk events are left out,
+	// and so are those that are held behind them.
 	OldestPendingAgeSeconds *float64 `json:"oldest_pending_age_seconds"`
 	// NextDueSeconds is the time until the next retry or scheduled event is due. It is negative if this event is late, and null if there is
 	// no such event.
@@ -33,6 +34,10 @@ type Status struct {
 	KeysHeldByDead   int64            `json:"ordering_keys_waiting_for_dead"`
 	KeysHeldByFailed int64            `json:"ordering_keys_waiting_for_failed"`
 	Relays           []ConnectedRelay `json:"relays"`
+	Pauses           []Pause          `json:"pauses"`
+	// PausedEvents wait for the end of a pause. BulkEvents are due, and wait for capacity. Each is counted up to maxCountedEvents.
+	PausedEvents int64 `json:"paused_events"`
+	BulkEvents   int64 `json:"bulk_events"`
 }
 
 // ConnectedRelay is a relay that is connected to this database and works on this schema.
@@ -85,25 +90,31 @@ func ReadStatus(ctx context.Context, db Querier, schema string) (*Status, error)
 	if err := status.readCounts(ctx, o, maxCountedEvents); err != nil {
 		return nil, fmt.Errorf("counting events: %w", err)
 	}
+	if status.Pauses, err = o.Pauses(ctx); err != nil {
+		return nil, err
+	}
 	status.Relays, err = ConnectedRelays(ctx, db, schema)
 	return status, err
 }
 
-// readCounts sets Events, PublishedIsEstimated and OldestPendingAgeSeconds from the rows of counts.sql.
+// readCounts sets the numbers of events, PublishedIsEstimated and OldestPendingAgeSeconds from the rows of counts.sql.
 func (s *Status) readCounts(ctx context.Context, o *Outbox, maxCounted int) error {
 	s.Events = map[event.Status]int64{}
 	for _, status := range event.Statuses {
 		s.Events[status] = 0
 	}
 	type count struct {
-		Status      event.Status
-		Events      int64
-		OldestAge   *float64
-		IsEstimated bool
+		Status       event.Status
+		Events       int64
+		OldestAge    *float64
+		IsEstimated  bool
+		Paused, Bulk int64
 	}
 	counts, err := query(ctx, o, o.sql.Counts, pgx.StrictNamedArgs{"max_counted": maxCounted}, pgx.RowToStructByName[count])
 	for _, c := range counts {
 		s.Events[c.Status] = c.Events
+		s.PausedEvents += c.Paused
+		s.BulkEvents += c.Bulk
 		s.PublishedIsEstimated = s.PublishedIsEstimated || c.IsEstimated
 		if c.OldestAge != nil && (s.OldestPendingAgeSeconds == nil || *c.OldestAge > *s.OldestPendingAgeSeconds) {
 			s.OldestPendingAgeSeconds = c.OldestAge

@@ -53,9 +53,11 @@ func New(opts Options) (http.Handler, error) {
 	mux.Handle("GET /api/events/{id}", s.readHandler(s.show))
 	mux.Handle("POST /api/redeliver", s.changeHandler(s.redeliver))
 	mux.Handle("POST /api/discard", s.changeHandler(s.discard))
+	mux.Handle("POST /api/pause", s.changeHandler(s.pauseEndpoint("pause", outbox.Pause)))
+	mux.Handle("POST /api/resume", s.changeHandler(s.pauseEndpoint("resume", outbox.Resume)))
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
 		writeError(w, &httpError{http.StatusNotFound, "unknown path or method; there is GET /api/status, /api/events, /api/events/ID and /api/held, " +
-			"and POST /api/redeliver and /api/discard"})
+			"and POST /api/redeliver, /api/discard, /api/pause and /api/resume"})
 	})
 	return s.requireAccess(mux), nil
 }

@@ -256,3 +256,17 @@ func TestDatabaseDown(t *testing.T) {
 	s.db.Close()
 	s.want(503, "GET", "/api/status", "", "closed pool")
 }
+
+func TestPause(t *testing.T) {
+	t.Parallel()
+	s := newTestAPI(t, func(o *api.Options) { o.ViewerToken = "the-token-of-a-viewer" })
+	s.want(403, "POST", "/api/pause", `{"reason": "r"}`, "error", "Authorization", "Bearer the-token-of-a-viewer")
+	for _, body := range []string{`{}`, `{"reason": "r", "event_type": ""}`, `{"reason": "r", "event_type": null}`, `{"reason": "r", "type": "a"}`} {
+		s.want(400, "POST", "/api/pause", body, "error")
+	}
+	s.want(200, "GET", "/api/status", "", `"pauses":[]`)
+	s.want(200, "POST", "/api/pause", `{"reason": "r", "event_type": "a", "by": "ann"}`, `"done":true`)
+	s.want(200, "POST", "/api/resume", `{"reason": "r"}`, `"done":false`)
+	s.want(200, "GET", "/api/status", "", `"event_type":"a","os_user":"ann"`)
+	s.want(200, "POST", "/api/resume", `{"reason": "r", "event_type": "a"}`, `{"done":true,"pauses":[]}`)
+}

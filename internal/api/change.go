@@ -120,13 +120,8 @@ func (s *server) change(r *http.Request, action string,
 
 // readChangeRequest decodes and checks the body of a request to redeliver or discard events.
 func readChangeRequest(r *http.Request) (request changeRequest, err error) {
-	body := json.NewDecoder(r.Body)
-	body.DisallowUnknownFields()
-	if err := body.Decode(&request); err != nil {
-		return request, badRequest("the body is not as described in docs/api.md: " + err.Error())
-	}
-	if _, err := body.Token(); err != io.EOF {
-		return request, badRequest("the body must be a single JSON object")
+	if err := decodeBody(r, &request); err != nil {
+		return request, err
 	}
 	switch {
 	case len(request.IDs) > 0 && request.Filter != nil:
@@ -143,4 +138,17 @@ func readChangeRequest(r *http.Request) (request changeRequest, err error) {
 		return request, badRequest("reason must not be empty: it is saved with the events")
 	}
 	return request, nil
+}
+
+// decodeBody decodes the JSON object in the body of r into request. Unknown fields are an error.
+func decodeBody(r *http.Request, request any) error {
+	body := json.NewDecoder(r.Body)
+	body.DisallowUnknownFields()
+	if err := body.Decode(request); err != nil {
+		return badRequest("the body is not as described in docs/api.md: " + err.Error())
+	}
+	if _, err := body.Token(); err != io.EOF {
+		return badRequest("the body must be a single JSON object")
+	}
+	return nil
 }

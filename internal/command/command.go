@@ -31,6 +31,8 @@ type CLI struct {
 
 	Redeliver RedeliverCommand `cmd:"" help:"Send events again, with the same ids."`
 	Discard   DiscardCommand   `cmd:"" help:"Give up events, so that they are never sent."`
+	Pause     PauseCommand     `cmd:"" help:"Stop sending the events of one type, or all events, until resume."`
+	Resume    ResumeCommand    `cmd:"" help:"End a pause."`
 	Prune     PruneCommand     `cmd:"" help:"Delete old PUBLISHED and DISCARDED events now; the relay also does this by itself."`
 
 	Doctor DoctorCommand `cmd:"" help:"Find problems that stop or delay events, and say how to fix them."`

@@ -77,6 +77,9 @@ func printProblems(w io.Writer, problems []doctor.Finding) error {
 func printStatus(w io.Writer, schema string, st *admin.Status) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "outbox in schema %s, version %d\n\n", schema, st.SchemaVersion)
+	if len(st.Pauses) > 0 {
+		fmt.Fprintln(t, formatPauses(st.Pauses))
+	}
 	known := map[event.Status]bool{}
 	for _, s := range statuses {
 		known[s.status] = true
@@ -105,6 +108,12 @@ func printStatus(w io.Writer, schema string, st *admin.Status) error {
 		return "was due " + admin.FormatDuration(-due) + " ago, and is late"
 	}))
 
+	if st.PausedEvents > 0 {
+		fmt.Fprintf(t, "events that wait for the end of a pause:\t%d\n", st.PausedEvents)
+	}
+	if st.BulkEvents > 0 {
+		fmt.Fprintf(t, "events that give way to live ones (bulk):\t%d\n", st.BulkEvents)
+	}
 	if st.NeverDue > 0 {
 		fmt.Fprintf(t, "PENDING, but never due:\t%d, because available_at is infinity; to send one: outbox-relay redeliver ID\n", st.NeverDue)
 	}

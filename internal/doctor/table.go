@@ -55,7 +55,7 @@ func (c *checker) checkTable(ctx context.Context) {
 		"autovacuum is too slow, or is held back by a transaction (see below); clean up once with: vacuum "+c.eventsTable())
 }
 
-// checkEvents checks whether there are events that are DEAD, late, or will never be due.
+// checkEvents checks whether there are events that are DEAD, paused, late, or will never be due.
 func (c *checker) checkEvents(ctx context.Context) {
 	status, err := admin.ReadStatus(ctx, c.conn, c.opts.Schema)
 	if err != nil {
@@ -66,6 +66,9 @@ func (c *checker) checkEvents(ctx context.Context) {
 		c.add("DEAD events", Warning, fmt.Sprint(dead), "outbox-relay list --status DEAD")
 	} else {
 		c.addOK("DEAD events", "none")
+	}
+	for _, pause := range status.Pauses {
+		c.add("pause", Warning, pause.Describe(), pause.ResumeCommand())
 	}
 	if status.NeverDue > 0 {
 		c.add("events never due", Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",

@@ -152,7 +152,7 @@ func isLate(status *admin.Status) bool {
 	return status.OldestPendingAgeSeconds != nil && event.ToDuration(*status.OldestPendingAgeSeconds) > maxLateness
 }
 
-// eventProblems returns a problem for each kind of events that are not sent: DEAD, FAILED, late, or held by an ordering key. causes
+// eventProblems returns a problem for each kind of events that are not sent: DEAD, FAILED, late, paused, or held by an ordering key. causes
 // contains the most frequent cause of failures for each status, and what to do about it.
 func eventProblems(status *admin.Status, causes map[event.Status]string) (problems []Problem) {
 	add := func(p Problem) { problems = append(problems, p) }
@@ -174,6 +174,12 @@ func eventProblems(status *admin.Status, causes map[event.Status]string) (proble
 			Text:   "Events are late: the oldest should have been sent " + formatAge(status.OldestPendingAgeSeconds) + " ago",
 			Remedy: cmp.Or(causes[event.Pending], "Open the oldest one to see what it waits for."), IsSevere: true,
 			Link: "events?order=oldest&status=PENDING&status=PUBLISHING&status=FAILED", LinkText: "See the oldest events",
+		})
+	}
+	for _, pause := range status.Pauses {
+		add(Problem{
+			Text: "An operator has paused " + admin.DescribeScope(pause.EventType), Remedy: formatAge(&pause.Age) + " ago: " + pause.Reason,
+			Link: "pauses", LinkText: "See the pauses",
 		})
 	}
 	if held := status.KeysHeldByDead; held > 0 {

@@ -67,7 +67,7 @@ var staticFiles embed.FS
 var templateFiles embed.FS
 
 // templates contains the HTML template of each view. The key is the name of the view.
-var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "overview", "sign-in")
+var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "overview", "pauses", "sign-in")
 
 func parseTemplates(names ...string) map[string]*template.Template {
 	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(templateFiles, "templates/layout.html"))
@@ -102,6 +102,9 @@ func New(opts Options) (http.Handler, error) {
 	mux.Handle("GET /ui/failures", s.viewHandler("failures", s.failures))
 	mux.Handle("GET /ui/audit", s.viewHandler("audit", s.audit))
 	mux.Handle("GET /ui/held", s.viewHandler("held", s.held))
+	mux.Handle("GET /ui/pauses", s.viewHandler("pauses", s.pauses))
+	mux.Handle("POST /ui/pause", s.formHandler(operator, s.pauseHandler("pause", outbox.Pause)))
+	mux.Handle("POST /ui/resume", s.formHandler(operator, s.pauseHandler("resume", outbox.Resume)))
 	mux.Handle("GET /ui/change", s.requireRole(operator, s.viewHandler("change", s.preview).ServeHTTP))
 	mux.Handle("POST /ui/change", s.formHandler(operator, s.change))
 	files, err := fs.Sub(staticFiles, "static")
@@ -169,7 +172,7 @@ func (s *server) requireRole(minRole Role, handle http.HandlerFunc) http.Handler
 			}
 			redirect(w, r, "sign-in"+target)
 		case minRole == operator && role != operator:
-			s.renderError(w, r, &pageError{http.StatusForbidden, "Nothing was changed: you may look, but only operators may redeliver or discard " +
+			s.renderError(w, r, &pageError{http.StatusForbidden, "Nothing was changed: you may look, but only operators may pause, redeliver or discard " +
 				"events. Operators sign in with the relay's --api-token (OUTBOX_API_TOKEN)."})
 		default:
 			handle(w, r)
