@@ -20,7 +20,7 @@ const (
 // liveEvents are the events whose latency the scenario day measures.
 var liveEvents = stream{rate: 100, writers: 4}
 
-// day measures the latency of live events, alone and beside each disturbance.
+// day measures the latency of live events, alone and beside each disturbance and crowd.
 func day(ctx context.Context, b *bench) error {
 	return b.eachRound(ctx, func(ctx context.Context) error {
 		alone, err := b.measureDay(ctx, disturbance{name: "undisturbed"}, b.scaledDuration(baselineDuration))
@@ -36,6 +36,14 @@ func day(ctx context.Context, b *bench) error {
 				return fmt.Errorf("%s: %w", d.name, err)
 			}
 		}
+		for _, c := range crowds {
+			if !b.parts.MatchString(c.name) {
+				continue
+			}
+			if err := b.reportCrowd(ctx, c, alone); err != nil {
+				return fmt.Errorf("%s: %w", c.name, err)
+			}
+		}
 		if b.parts.MatchString(killedPart) {
 			return b.reportKilled(ctx)
 		}
@@ -47,6 +55,9 @@ func dayParts() (names []string) {
 	for _, d := range disturbances {
 		names = append(names, d.name)
 	}
+	for _, c := range crowds {
+		names = append(names, c.name)
+	}
 	return append(names, killedPart)
 }
 
@@ -55,7 +66,7 @@ func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayR
 	hasLoad, length := d.load.rate > 0, b.scaledDuration(b.duration)
 	var control dayResult
 	if hasLoad {
-		control, err = b.measureDay(ctx, disturbance{name: d.name + ", control", load: d.load}, b.scaledDuration(baselineDuration))
+		control, err = b.measureDay(ctx, disturbance{name: d.name + ", control", load: d.load, system: d.system}, b.scaledDuration(baselineDuration))
 		if err != nil {
 			return err
 		}
@@ -97,7 +108,7 @@ type dayResult struct{ live, load streamResult }
 // measureDay measures live events beside a disturbance, in a new sandbox.
 func (b *bench) measureDay(ctx context.Context, d disturbance, length time.Duration) (r dayResult, err error) {
 	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		if err := (outbox{}).prepare(ctx, sb); err != nil {
+		if err := sb.prepareSystem(ctx, d.system); err != nil {
 			return err
 		}
 		if d.prepare != nil {
@@ -113,7 +124,7 @@ func (b *bench) measureDay(ctx context.Context, d disturbance, length time.Durat
 			return err
 		}
 		defer load.stop()
-		f, err := sb.begin(ctx, outbox{kill: true}, liveEvents.events(length))
+		f, err := sb.begin(ctx, sb.system, liveEvents.events(length))
 		if err != nil {
 			return err
 		}
@@ -131,6 +142,15 @@ func (b *bench) measureDay(ctx context.Context, d disturbance, length time.Durat
 		return errors.Join(err, mishap.stop(), f.end())
 	})
 	return r, err
+}
+
+// prepareSystem makes s the system of the sandbox, and creates its tables. nil means outbox-relay.
+func (sb *sandbox) prepareSystem(ctx context.Context, s system) error {
+	if s == nil {
+		s = outbox{kill: true}
+	}
+	sb.system = s
+	return s.prepare(ctx, sb)
 }
 
 // consumeLoad creates a second queue for the events of loadType, and starts its consumer. The queue is deleted when the consumer stops. From

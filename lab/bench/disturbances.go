@@ -13,6 +13,8 @@ type disturbance struct {
 	name string
 	load stream // the disturbance's own events, which go to another queue than live events
 
+	system system // nil means outbox-relay
+
 	// prepare fills the table before the relay starts.
 	prepare func(sb *sandbox, ctx context.Context) error
 	// run runs in its own goroutine while events are written, and returns when ctx is done. It must not use the sandbox's connections.
@@ -32,6 +34,9 @@ var disturbances = []disturbance{
 		name: "snapshot", run: (*sandbox).holdSnapshot, load: stream{rate: 500, writers: 10, keys: 5},
 		undisturbed: unaffected, control: unaffected,
 	},
+	{name: "snapshot-river", system: riverJobs{}, run: (*sandbox).holdSnapshot, load: stream{rate: 500, writers: 10}},
+	{name: "distant", system: distant{}},
+	{name: "unroutable", run: (*sandbox).writeUnroutable, undisturbed: unaffected},
 	{
 		name: "scheduled", prepare: (*sandbox).fillScheduledKey, load: stream{rate: 100, writers: 4, keys: 1},
 		undisturbed: unaffected, control: unaffected,
@@ -58,6 +63,12 @@ func (sb *sandbox) holdSnapshot(ctx context.Context) error {
 	}
 	<-ctx.Done()
 	return end()
+}
+
+// writeUnroutable inserts events for which no queue is bound.
+func (sb *sandbox) writeUnroutable(ctx context.Context) error {
+	_, err := sb.writeStream(ctx, stream{rate: 50, writers: 1}, "nobody.listens", sb.bench.duration)
+	return err
 }
 
 // fillScheduledKey schedules many events of one ordering key for tomorrow.

@@ -77,6 +77,45 @@ func (r riverJobs) fill(ctx context.Context, sb *sandbox, from, n int) error {
 	})
 }
 
+// riverLoadQueue is River's queue for events of loadType. It has workers of its own, so that live events do not wait for them. Their number
+// is that of the bulk events that outbox-relay has in flight.
+const riverLoadQueue, riverLoadWorkers = "load", 400
+
+// commitJob commits the job for event n of a stream.
+func (r riverJobs) commitJob(ctx context.Context, conn *pgx.Conn, eventType string, n int) error {
+	client, err := r.inserter()
+	if err != nil {
+		return err
+	}
+	var opts river.InsertOpts
+	if eventType == loadType {
+		opts.Queue = riverLoadQueue
+	}
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		_, err := client.InsertTx(ctx, tx, publishArgs{sizedPayload(n, streamPayloadSize)}, &opts)
+		return err
+	})
+}
+
+// insertRiverCrowd inserts n jobs into riverLoadQueue, in one transaction.
+func (sb *sandbox) insertRiverCrowd(ctx context.Context, n int) error {
+	client, err := riverJobs{}.inserter()
+	if err != nil {
+		return err
+	}
+	opts := &river.InsertOpts{Queue: riverLoadQueue}
+	return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error {
+		return insertInChunks(0, n, func(from, to int) error {
+			var jobs []river.InsertManyParams
+			for i := from; i <= to; i++ {
+				jobs = append(jobs, river.InsertManyParams{Args: publishArgs{sizedPayload(i, streamPayloadSize)}, InsertOpts: opts})
+			}
+			_, err := client.InsertManyFastTx(ctx, tx, jobs)
+			return err
+		})
+	})
+}
+
 type publishWorker struct {
 	river.WorkerDefaults[publishArgs]
 	ch       *amqp.Channel
@@ -84,7 +123,11 @@ type publishWorker struct {
 }
 
 func (w *publishWorker) Work(ctx context.Context, job *river.Job[publishArgs]) error {
-	confirm, err := w.ch.PublishWithDeferredConfirm(w.exchange, "order.created", true, false, message(int(job.ID), job.Args.Event))
+	routingKey := liveType
+	if job.Queue == riverLoadQueue {
+		routingKey = loadType
+	}
+	confirm, err := w.ch.PublishWithDeferredConfirm(w.exchange, routingKey, true, false, message(int(job.ID), job.Args.Event))
 	if err != nil {
 		return err
 	}
@@ -113,7 +156,7 @@ func (riverJobs) start(ctx context.Context, sb *sandbox) (running, error) {
 	workers := river.NewWorkers()
 	river.AddWorker(workers, &publishWorker{ch: ch, exchange: sb.name})
 	client, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
-		Queues:        map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 1000}},
+		Queues:        map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 1000}, riverLoadQueue: {MaxWorkers: riverLoadWorkers}},
 		ID:            strconv.Itoa(os.Getpid()),
 		FetchCooldown: time.Millisecond,
 		Workers:       workers,

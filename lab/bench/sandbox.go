@@ -25,6 +25,7 @@ type sandbox struct {
 	amqpURL     string
 	db          *pgx.Conn
 	broker      *amqp.Connection
+	system      system // receives the events of streams; nil means outbox-relay
 }
 
 // withSandbox creates a sandbox, calls measure, and removes the sandbox.

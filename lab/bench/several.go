@@ -70,8 +70,23 @@ func several(ctx context.Context, b *bench) error {
 				return err
 			}
 		}
-		return nil
+		return b.reportWritersWithRelays(ctx)
 	})
+}
+
+// reportWritersWithRelays compares the commits of writers beside four relays and beside one. If any relay slept, all writers would have to
+// notify it.
+func (b *bench) reportWritersWithRelays(ctx context.Context) error {
+	one, err := b.measureWithRelay(ctx, 16, relays{n: 1}, "", insertEvent)
+	if err != nil {
+		return err
+	}
+	four, err := b.measureWithRelay(ctx, 16, relays{n: 4}, "", insertEvent)
+	if err != nil {
+		return err
+	}
+	b.report.add("4 relays on one table, 16 writers, committed, against one", "/s", four.committed, one.committed, atLeast(0.85))
+	return nil
 }
 
 // lockWatch looks every 5 ms for sessions that wait for a lock, in a goroutine that stop ends.

@@ -16,6 +16,8 @@ const streamPayloadSize = 500
 // stream describes events that are inserted at a constant rate, without BEGIN and COMMIT. Unlike a workload it ends on time, even if its
 // writers can't keep up.
 type stream struct {
+	ended func() bool // reports whether the stream has to end early; may be nil
+
 	rate    int // events per second of all writers together
 	writers int
 	keys    int // number of ordering keys, beginning with "key 0"; 0 means that events have none
@@ -42,9 +44,19 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 			defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 			interval := time.Duration(burst) * time.Second / time.Duration(s.rate)
 			for first := i * burst; first < len(inserted) && now() < start+length; first += s.writers * burst {
+				if s.ended != nil && s.ended() {
+					break
+				}
 				// Choose a random time in the interval, so that two streams are not in step.
 				if err := sleep(ctx, start+time.Duration(first/burst)*interval+rand.N(interval)-now()); err != nil {
 					return err
+				}
+				if river, ok := sb.system.(riverJobs); ok {
+					inserted[first] = now()
+					if err := river.commitJob(ctx, conn, eventType, first); err != nil {
+						return err
+					}
+					continue
 				}
 				batch := &pgx.Batch{}
 				for n := first; n < min(first+burst, len(inserted)); n++ {

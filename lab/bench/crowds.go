@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+)
+
+// crowd is a mishap in which something happens to many events at once. Unlike a disturbance it has an end, and is measured until then.
+type crowd struct {
+	name      string
+	size      int    // number of events
+	largeSize int    // the same with -large; 0 means size
+	system    system // nil means outbox-relay
+
+	prepare crowdStep // runs before the relay starts; may be nil
+	cause   crowdStep // runs while live events are written
+	unsent  bool      // whether the events are not published, so that the mishap ends with cause
+
+	alone    bool      // whether to compare the drain with that without live events
+	unmarked crowdStep // like cause, but without bulk, for another comparison; may be nil
+}
+
+// crowdStep does something to the n events of a crowd, which have the type loadType.
+type crowdStep = func(sb *sandbox, ctx context.Context, n int) error
+
+// crowds are parts of the scenario day. README.md describes them.
+var crowds = []crowd{
+	{
+		name: "backfill", size: 300_000, largeSize: 1_000_000, cause: insertCrowd("bulk", "true"),
+		alone: true, unmarked: insertCrowd("bulk", "false"),
+	},
+	{name: "backfill-river", size: 300_000, largeSize: 1_000_000, system: riverJobs{}, cause: (*sandbox).insertRiverCrowd},
+	{name: "backfill-chunks", size: 200_000, cause: (*sandbox).insertBulkChunks, alone: true},
+	{
+		name: "backfill-distant", size: 100_000, system: distant{}, cause: insertCrowd("bulk", "true"),
+		alone: true, unmarked: insertCrowd("bulk", "false"),
+	},
+	{name: "due-at-once", size: 200_000, cause: insertCrowd("available_at", "now() + interval '5 seconds'")},
+	{name: "redelivery", size: 100_000, prepare: insertPublished("now()"), cause: (*sandbox).redeliverCrowd},
+	{name: "resume", size: 100_000, prepare: (*sandbox).insertPaused, cause: (*sandbox).resumeCrowd},
+	{name: "tomorrow", size: 300_000, largeSize: 1_000_000, cause: insertCrowd("available_at", "now() + interval '1 day'"), unsent: true},
+	{name: "pruning", size: 300_000, prepare: insertPublished("now() - interval '1 year'"), cause: (*sandbox).awaitPruned, unsent: true},
+}
+
+// insertLoad inserts the events with the numbers from first to last in one transaction. values has the SQL expressions for the additional
+// columns.
+func (sb *sandbox) insertLoad(ctx context.Context, first, last int, columns, values string) error {
+	_, err := sb.db.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, `+columns+`)
+		select 'order', 'order-' || i % 1000, $4, `+payloadSQL+`::json, `+values+`
+		from generate_series($1::int, $2::int) i`, first, last, streamPayloadSize, loadType)
+	return err
+}
+
+func insertCrowd(columns, values string) crowdStep {
+	return func(sb *sandbox, ctx context.Context, n int) error {
+		return sb.insertLoad(ctx, 0, n-1, columns, values)
+	}
+}
+
+// insertPublished returns a step that inserts events that were published at the time of an SQL expression.
+func insertPublished(at string) crowdStep {
+	return insertCrowd("status, waits_for, attempts, created_at, available_at, published_at, finished_at",
+		fmt.Sprintf("'PUBLISHED', 'nothing', 1, %[1]s, %[1]s, %[1]s, %[1]s", at))
+}
+
+func (sb *sandbox) insertBulkChunks(ctx context.Context, n int) (err error) {
+	const chunk = 1000
+	for first := 0; first < n && err == nil; first += chunk {
+		err = sb.insertLoad(ctx, first, min(first+chunk, n)-1, "bulk", "true")
+	}
+	return err
+}
+
+// redeliverCrowd redelivers the events in steps of the same size as `outbox-relay redeliver` does.
+func (sb *sandbox) redeliverCrowd(ctx context.Context, _ int) error {
+	rows, _ := sb.db.Query(ctx, "select id from outbox.events where event_type = $1 order by sequence", loadType)
+	ids, err := pgx.CollectRows(rows, pgx.RowTo[[16]byte])
+	if err != nil {
+		return err
+	}
+	for step := range slices.Chunk(ids, 1000) {
+		if _, err := sb.db.Exec(ctx, "select count(*) from outbox.redeliver($1, 'benchmark')", step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (sb *sandbox) insertPaused(ctx context.Context, n int) error {
+	if _, err := sb.db.Exec(ctx, "select outbox.pause($1, 'benchmark')", loadType); err != nil {
+		return err
+	}
+	return sb.insertLoad(ctx, 0, n-1, "bulk", "false")
+}
+
+func (sb *sandbox) resumeCrowd(ctx context.Context, _ int) error {
+	_, err := sb.db.Exec(ctx, "select outbox.resume($1, 'benchmark')", loadType)
+	return err
+}
+
+// awaitPruned waits until the relay has deleted the last event of the crowd.
+func (sb *sandbox) awaitPruned(ctx context.Context, n int) error {
+	var last *uuid.UUID
+	err := sb.db.QueryRow(ctx, "select (select id from outbox.events where sequence = $1)", n).Scan(&last)
+	for err == nil && last != nil {
+		if err = sleep(ctx, 100*time.Millisecond); err == nil {
+			err = sb.db.QueryRow(ctx, "select (select id from outbox.events where id = $1)", *last).Scan(&last)
+		}
+	}
+	return err
+}
