@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // In most of these tests the scan is an hour away. So an event whose wake-up was lost is not late but lost, unless another
@@ -185,5 +187,34 @@ func TestLongTransactionIsSeenAfterItsCommit(t *testing.T) {
 	wait()
 	o.reconcile(l, c)
 	relay.scanFoundNothing()
+	relay.stop()
+}
+
+// An ORM sets available_at to its own "now", which is later than the start of the transaction. Such an event is not a scheduled one.
+func TestLostNotificationIsExplainedIfTheProducerSetsAvailableAt(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.exec("alter table " + o.events + " disable trigger events_doorbell")
+	c := o.consume()
+	relay := o.relay("--scan-interval=2s").asleep(o)
+	l := newLedger()
+	const scans = `outbox_wakeups_total{reason="scan"}`
+	var id string
+	o.eventually("an event has waited long for the scan", func() bool {
+		before := relay.metric(scans)
+		o.eventually("a scan", func() bool { return relay.metric(scans) > before })
+		o.insertDue(l, "from an ORM", 1, "clock_timestamp()")
+		o.allPublished()
+		return o.pool.QueryRow(t.Context(), "select id::text from "+o.events+
+			" where available_at > created_at and claimed_at > available_at + $1::interval", event.LateThreshold).Scan(&id) == nil
+	})
+	o.reconcile(l, c)
+	o.eventually("all count as missed", func() bool { return relay.metric("outbox_missed_notifications_total") == float64(l.count()) })
+	if n := relay.metric(`outbox_events_claimed_total{reason="scan"}`); n != float64(l.count()) {
+		t.Errorf("the scan found %v of %d events", n, l.count())
+	}
+	if _, said := o.run("show", id, "--schema="+o.schema); !strings.Contains(said, "no notification came") {
+		t.Errorf("show does not name the cause:\n%s", said)
+	}
 	relay.stop()
 }
