@@ -29,6 +29,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	o.migrate()
 	c := o.consume()
 	l := newLedger()
+	o.insertDue(l, "ends the idle time", 1, "now() + interval '15 seconds'") // an idle relay checks the set-up only with a scan
 	relay := o.relay(noScan).asleep(o)
 
 	other := o.connect()

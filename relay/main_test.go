@@ -107,6 +107,6 @@ func start(t *testing.T, r *relay.Relay) (stop func()) {
 	})
 	stop = func() { cancel(); running.Wait() }
 	t.Cleanup(stop)
-	stacktest.Eventually(t, "the relay is ready", func() bool { h := r.Health(); return h.Ready && h.Listener == "ok" })
+	stacktest.Eventually(t, "the relay is ready", func() bool { h := r.Health(); return h.Ready && (h.Listener == "ok" || h.Listener == "off") })
 	return stop
 }

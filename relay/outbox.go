@@ -100,7 +100,8 @@ func (o *outbox) run(ctx context.Context) error {
 	}
 	unmarked := 0 // no reason for an error, because these events are sent again after a takeover
 	if ctx.Err() == nil {
-		goroutines.Go(func() { periodic.Run(connCtx, o.setup.job(), o.routingJob(), o.versionJob(stop)) })
+		jobs := append(o.setup.jobs(o.dispatcher.IdleGates()), o.routingJob(), o.versionJob(stop))
+		goroutines.Go(func() { periodic.Run(connCtx, jobs...) })
 		if o.listener != nil {
 			goroutines.Go(func() { o.listener.Run(connCtx) })
 		}
@@ -115,13 +116,16 @@ func (o *outbox) run(ctx context.Context) error {
 
 // versionJob returns the job that calls stop when a migration has made the schema too new for this relay.
 func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
-	return periodic.Every(setupCheckInterval, func(ctx context.Context) {
+	job := periodic.Every(setupCheckInterval, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
-		if err, ok := errors.AsType[*sql.SchemaError](o.scanner.CheckSchema(ctx)); ok && err.IsTooNew() {
+		_, err := sql.RereadVersion(ctx, o.scanner.Pool(), o.config.Schema)
+		if err, ok := errors.AsType[*sql.SchemaError](err); ok && err.IsTooNew() {
 			stop(err)
 		}
 	})
+	job.Gate = &o.dispatcher.IdleGates().Shared
+	return job
 }
 
 // waitForDatabase waits until the database answers, or ctx is done. It returns an error only if the schema is missing or has the wrong

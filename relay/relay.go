@@ -48,6 +48,7 @@ func New(config Config) (*Relay, error) {
 	c.AMQPURLs, c.DelayedExchanges = slices.Clone(c.AMQPURLs), slices.Clone(c.DelayedExchanges)
 	applicationName := sql.ApplicationName(c.Schema, c.Instance)
 	c.Database = connection.ForRelay(c.Database, applicationName)
+	connection.KeepBetweenScans(c.Database, c.ScanInterval)
 	if c.Listen != nil {
 		c.Listen = connection.ForRelay(c.Listen, applicationName)
 	}
@@ -67,7 +68,8 @@ func New(config Config) (*Relay, error) {
 // returns nil. While PostgreSQL or RabbitMQ is down, also at the start, Run logs this and waits.
 //
 // Run returns a *[sql.SchemaError] if the outbox is missing or has the wrong version, or about ten seconds after a migration has made it
-// too new for this build. It returns another error if the metrics can't be registered, or if Run was called before.
+// too new for this build (some scans later if the relay is idle).
+// It returns another error if the metrics can't be registered, or if Run was called before.
 func (r *Relay) Run(ctx context.Context) error {
 	if r.hasRun.Swap(true) {
 		return errors.New("a relay can run only once: create another one with relay.New")

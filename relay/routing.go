@@ -25,7 +25,7 @@ func (o *outbox) saveReport(ctx context.Context, report event.Report) error {
 func (o *outbox) routingJob() periodic.Job {
 	log, wait := o.config.Logger, minRoutingInterval
 	var difference throttle.Throttle
-	return periodic.Job{Delay: wait, Run: func(ctx context.Context) time.Duration {
+	return periodic.Job{Delay: wait, Gate: &o.dispatcher.IdleGates().Shared, Run: func(ctx context.Context) time.Duration {
 		wait = min(2*wait, maxRoutingInterval)
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()

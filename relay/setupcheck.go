@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
@@ -15,8 +17,9 @@ import (
 )
 
 const (
-	// setupCheckInterval is the time between two checks of the database's set-up.
-	setupCheckInterval = 10 * time.Second
+	// setupCheckInterval is the time between two checks of the database's set-up. It is a little less than ten seconds, so that an idle
+	// relay does not just miss a scan at that time.
+	setupCheckInterval = 9900 * time.Millisecond
 	// setupCheckTimeout is the timeout of one check.
 	setupCheckTimeout = 3 * time.Second
 )
@@ -31,6 +34,7 @@ type setupCheck struct {
 	log      *slog.Logger
 
 	sequence      doctor.SequenceCheck
+	mu            sync.Mutex                    // guards problems
 	problems      map[string]*throttle.Throttle // the checks that fail, by name
 	blockedReason atomic.Value                  // string with the reason why no event can be relayed; "" if events can be relayed
 }
@@ -41,11 +45,32 @@ func newSetupCheck(sc *scanner.Scanner, schema string, lis *listener.Listener, l
 	return c
 }
 
-// job returns the job that runs the check, for the first time at once.
-func (c *setupCheck) job() periodic.Job {
-	job := periodic.Every(setupCheckInterval, c.check)
-	job.Delay = 0
-	return job
+// jobs returns the jobs that run the checks, for the first time at once. While a problem blocks all events, check skips its gate.
+func (c *setupCheck) jobs(gates *dispatch.IdleGates) []periodic.Job {
+	setup, sequence := periodic.Every(setupCheckInterval, c.check), periodic.Every(setupCheckInterval, c.checkSequence)
+	setup.Delay, setup.Gate = 0, &gates.Setup
+	setup.HasWork = func() bool { return c.blockedReason.Load() != "" }
+	sequence.Delay, sequence.Gate = 0, &gates.Shared // a scan that sees the sequence change opens the gate
+	return []periodic.Job{setup, sequence}
+}
+
+func (c *setupCheck) database() doctor.Database {
+	if c.scanner.BehindPooler() {
+		return c.scanner.Pool()
+	}
+	return doctor.Direct{Database: c.scanner.Pool()}
+}
+
+// checkSequence checks once that the sequence is ahead of the existing events.
+func (c *setupCheck) checkSequence(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
+	defer cancel()
+	f, err := c.sequence.Run(ctx, c.database(), c.schema)
+	if err != nil {
+		c.log.Debug("set-up of the database not checked", "error", err)
+		return
+	}
+	c.logChange(&f)
 }
 
 // check looks once for problems in the set-up of the database. When a problem that blocked all events is over, check makes the scanner
@@ -53,15 +78,10 @@ func (c *setupCheck) job() periodic.Job {
 func (c *setupCheck) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 	defer cancel()
-	findings, err := doctor.CheckSetup(ctx, c.scanner.Pool(), c.schema, c.listener != nil)
+	findings, err := doctor.CheckSetup(ctx, c.database(), c.schema, c.listener != nil)
 	if err != nil {
 		c.log.Debug("set-up of the database not checked", "error", err) // the relay's own statements fail, too, and their errors are logged
 		return
-	}
-	if f, err := c.sequence.Run(ctx, c.scanner.Pool(), c.schema); err != nil {
-		c.log.Debug("set-up of the database not checked", "error", err)
-	} else {
-		findings = append(findings, f)
 	}
 	blocked := ""
 	for i := range findings {
@@ -95,6 +115,8 @@ func (c *setupCheck) suspendOrResumeListener(queueFinding *doctor.Finding) {
 // logChange logs the result of a check if it has changed since the last call. A problem that blocks all events is logged again every
 // minute.
 func (c *setupCheck) logChange(f *doctor.Finding) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	problem, isKnown := c.problems[f.Check]
 	if f.Level == doctor.OK {
 		if isKnown {

@@ -45,6 +45,9 @@ type DatabaseState struct {
 
 	MayHaveClaims     bool // whether any relay may have claimed events; if so, call TakeOver
 	MayHaveLostWrites bool // whether this is the first claim after the start, a crash of the server or a fail-over; if so, call Sweep
+
+	Xmax         uint64 // one more than the highest id of a transaction that has ended, on the whole server
+	LastSequence int64  // the highest sequence number that was assigned, also by open transactions
 }
 
 // laneHead describes the first events of a lane, as claim_new.sql returns them.
@@ -93,6 +96,7 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	p.highestChanged, p.limited = result.highestSequence, result.More
 	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
 	state.MayHaveClaims, state.MayHaveLostWrites = p.oldest > 0, f.polledAt.IsZero()
+	state.Xmax, state.LastSequence = p.snapshot.xmax, p.lastSequence
 	p.due = state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {
 		s.setFrontier(frontier{})

@@ -180,7 +180,7 @@ func TestBusyKeysGetABookmark(t *testing.T) {
 		t.Errorf("%d bookmarks, want 1", n)
 	}
 	table.exec("update outbox.bookmarks set moved_at = now() - interval '2 hours'")
-	if _, _, err := table.scanner(defaults()).Prune(t.Context()); err != nil || one[int](table, "select count(*) from outbox.bookmarks") != 0 {
+	if err := table.scanner(defaults()).PruneBookmarks(t.Context()); err != nil || one[int](table, "select count(*) from outbox.bookmarks") != 0 {
 		t.Errorf("the bookmark of a key that is no longer busy was not pruned: %v", err)
 	}
 }

@@ -26,6 +26,7 @@ type PruneResult struct {
 	Refused      int64     // number of events that the database refuses to delete, for example because of a foreign key
 	RefusedID    uuid.UUID // id of one of the refused events
 	RefusalError error     // why the database refuses to delete this event
+	More         bool      // whether further events may be old enough
 }
 
 // Prune deletes the next PUBLISHED and DISCARDED events that are older than the retention, and returns how long to wait before the next
@@ -39,8 +40,10 @@ func (s *Scanner) Prune(ctx context.Context) (result PruneResult, wait time.Dura
 	began := time.Now()
 	more, err := s.pruner.step(ctx, &result)
 	if err == nil && !more && time.Since(s.pruner.restartedAt) >= idleInterval {
-		err = s.pruner.restart(ctx)
+		// Begin with the oldest event again, to find those that were locked or refused before.
+		s.pruner.last, s.pruner.restartedAt = timePosition{}, time.Now()
 	}
+	result.More = more
 	switch {
 	case err != nil:
 		return result, time.Minute, err
@@ -141,13 +144,11 @@ func (p *pruner) step(ctx context.Context, result *PruneResult) (more bool, err 
 	return more, nil
 }
 
-// restart makes the next step begin with the oldest event, so that it finds those that were locked or refused before. It also deletes the
-// bookmarks of ordering keys that are no longer busy.
-func (p *pruner) restart(ctx context.Context) error {
-	p.last, p.restartedAt = timePosition{}, time.Now()
+// PruneBookmarks deletes the bookmarks of ordering keys that are no longer busy.
+func (s *Scanner) PruneBookmarks(ctx context.Context) error {
 	for {
 		deleteCtx, cancel := context.WithTimeout(ctx, statementTimeout)
-		deleted, err := exec(deleteCtx, p.query, p.statements.PruneBookmarks, namedArgs{"max_rows": maxPrunedBookmarks})
+		deleted, err := exec(deleteCtx, s.query, s.statements.PruneBookmarks, namedArgs{"max_rows": maxPrunedBookmarks})
 		cancel()
 		if err != nil {
 			return fmt.Errorf("pruning bookmarks: %w", err)

@@ -15,7 +15,7 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 	o := defaults()
 	o.Instance = "host/1"
 	s := table.scanner(o)
-	table.exec("insert into outbox.relays values ('host/0', now() - interval '25 hours', '{}'), ('host/2', now() - interval '1 hour', '{}')")
+	table.exec("insert into outbox.relays values ('host/0', now() - interval '8 days', '{}'), ('host/2', now() - interval '6 days', '{}')")
 	for events := range int64(2) {
 		if err := s.SaveReport(t.Context(), event.Report{Wake: "notify", Events: events, FoundByReason: map[string]event.LagStats{"scan": {Events: 3, LagP99Seconds: 0.5}}}); err != nil {
 			t.Fatal(err)

@@ -105,6 +105,9 @@ func New(ctx context.Context, poolConfig *pgxpool.Config, opts Options) (*Scanne
 // Pool returns the connection pool, so that the caller can execute other statements. Scanner.Close closes the pool.
 func (s *Scanner) Pool() *pgxpool.Pool { return s.pool }
 
+// BehindPooler reports whether the connections so far have led through a pooler in transaction mode.
+func (s *Scanner) BehindPooler() bool { return s.behindPooler.Load() }
+
 // Close closes the connection pool.
 func (s *Scanner) Close() { ClosePool(s.pool) }
 

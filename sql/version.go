@@ -46,15 +46,21 @@ type querier interface {
 // ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
 // no error unless the schema says so, because relays of two versions run during a rolling upgrade.
 func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) {
-	schemaErr := &SchemaError{Schema: schema, Want: Version()}
 	table := pgx.Identifier{schema, "schema_version"}.Sanitize()
 	var exists bool
 	if err := db.QueryRow(ctx, "select pg_catalog.to_regclass($1) is not null", pgx.QueryExecModeExec, table).Scan(&exists); err != nil {
 		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
 	}
 	if !exists {
-		return 0, schemaErr
+		return 0, &SchemaError{Schema: schema, Want: Version()}
 	}
+	return RereadVersion(ctx, db, schema)
+}
+
+// RereadVersion is like [ReadVersion] for a schema that is known to have an outbox. It runs one statement instead of two.
+func RereadVersion(ctx context.Context, db querier, schema string) (int32, error) {
+	schemaErr := &SchemaError{Schema: schema, Want: Version()}
+	table := pgx.Identifier{schema, "schema_version"}.Sanitize()
 	// With to_jsonb the statement also works if the column is missing.
 	query := "select version, coalesce(pg_catalog.jsonb_extract_path_text(pg_catalog.to_jsonb(v), 'oldest_relay')::int, 0) from " + table + " v"
 	switch err := db.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&schemaErr.Version, &schemaErr.OldestRelay); {

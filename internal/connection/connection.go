@@ -47,6 +47,18 @@ func ForRelay(original *pgxpool.Config, applicationName string) *pgxpool.Config 
 	return pool
 }
 
+// KeepBetweenScans changes pgx's default limits for the age and the idle time of connections, so that an idle relay does not have to prepare
+// new sessions, and stays visible in pg_stat_activity. Other values are the user's choice, and do not change.
+func KeepBetweenScans(pool *pgxpool.Config, scanInterval time.Duration) {
+	const defaultLifetime, defaultIdleTime, forever = time.Hour, 30 * time.Minute, 100 * 365 * 24 * time.Hour
+	if pool.MaxConnLifetime == defaultLifetime {
+		pool.MaxConnLifetime = forever
+	}
+	if pool.MaxConnIdleTime == defaultIdleTime {
+		pool.MaxConnIdleTime += 2 * scanInterval
+	}
+}
+
 // Open opens a single connection with the configuration of a pool. Like the pool, it first calls BeforeConnect, which may set a new password.
 func Open(ctx context.Context, poolConfig *pgxpool.Config) (*pgx.Conn, error) {
 	connConfig := poolConfig.ConnConfig.Copy()

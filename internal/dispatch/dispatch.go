@@ -28,6 +28,7 @@ type dispatcher struct {
 	graceEnded       <-chan time.Time // receives a value when these notifications count as missed; nil if there are none
 	claimTimeout     claimTimeout     // timeout of all claims except full scans
 	scanTimeout      claimTimeout     // timeout of full scans, which start at the lowest sequence number
+	lastSequence     int64            // last value of the sequence at the previous poll
 	nextSuspectAt    time.Time        // when the next suspect may be claimed
 	othersNotifiedAt time.Time        // when this relay last notified the other relays
 }
@@ -63,6 +64,7 @@ func (d *dispatcher) dispatch(ctx, drainCtx context.Context) {
 			continue
 		}
 		claimRetry.recordSuccess()
+		d.recordActivity(wake, claim, state)
 		wake = d.awaitWakeUp(ctx, wake, claim, state)
 	}
 }

@@ -13,20 +13,24 @@ import (
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
 		r.takeoverJob(),
-		{Delay: r.sweepInterval(), Wake: r.sweepNow, Run: r.sweep},
+		r.sweepJob(),
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
 		{Delay: never, Wake: r.mayResume, Run: r.resumeEvents},
 		r.pruneJob(),
+		r.pruneBookmarksJob(),
 		r.reportJob(),
+		r.idleJob(),
 	}
 }
 
 // pruneJob returns the job that deletes old events.
 func (r *Relay) pruneJob() periodic.Job {
 	refusalLog := throttle.Throttle{Interval: time.Hour}
-	return periodic.Job{Delay: time.Second, Run: func(ctx context.Context) time.Duration {
+	more := false
+	return periodic.Job{Delay: time.Second, Gate: &r.gates.Shared, HasWork: func() bool { return more }, Run: func(ctx context.Context) time.Duration {
 		pruned, wait, err := r.table.Prune(ctx)
+		more = pruned.More
 		if err != nil && ctx.Err() == nil {
 			level := slog.LevelWarn
 			if r.outage.err() != nil { // the cause is already in the log
@@ -42,5 +46,15 @@ func (r *Relay) pruneJob() periodic.Job {
 				"event_id", pruned.RefusedID, "error", pruned.RefusalError, "events", pruned.Refused)
 		}
 		return wait
+	}}
+}
+
+// pruneBookmarksJob returns the job that deletes the bookmarks of ordering keys that are no longer busy.
+func (r *Relay) pruneBookmarksJob() periodic.Job {
+	return periodic.Job{Delay: time.Minute, Gate: &r.gates.Shared, Run: func(ctx context.Context) time.Duration {
+		if err := r.table.Held.PruneBookmarks(ctx); err != nil {
+			r.opts.Logger.Debug("bookmarks of ordering keys not pruned", "error", err)
+		}
+		return time.Hour
 	}}
 }

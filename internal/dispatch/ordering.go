@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 )
 
 // HeldEvents contains the events that wait for an earlier event with the same ordering key.
@@ -16,6 +17,8 @@ type HeldEvents interface {
 	Release(ctx context.Context, orderingKeys []string) (released int, err error)
 	// MoveBookmarks keeps the searches of Release and of claims short for busy keys.
 	MoveBookmarks(ctx context.Context) error
+	// PruneBookmarks deletes the bookmarks of keys that are no longer busy.
+	PruneBookmarks(ctx context.Context) error
 	// Sweep checks the next few keys that have held events, and releases those that nobody has released. more is false after the last key.
 	Sweep(ctx context.Context) (released int, more bool, err error)
 }
@@ -133,8 +136,21 @@ const (
 // sweepInterval returns the time between two passes of the sweep.
 func (r *Relay) sweepInterval() time.Duration { return min(r.renewInterval(), 5*time.Second) }
 
-// sweep runs one step of the search for held events that nobody has released, and returns the time until the next step.
-func (r *Relay) sweep(ctx context.Context) time.Duration {
+// sweepJob returns the job that runs the sweep. Even an idle relay completes a pass that it has begun.
+func (r *Relay) sweepJob() periodic.Job {
+	more := false
+	return periodic.Job{
+		Delay: r.sweepInterval(), Wake: r.sweepNow, Gate: &r.gates.Shared, HasWork: func() bool { return more },
+		Run: func(ctx context.Context) (wait time.Duration) {
+			wait, more = r.sweep(ctx)
+			return wait
+		},
+	}
+}
+
+// sweep runs one step of the search for held events that nobody has released, and returns the time until the next step. more is
+// false at the end of a pass.
+func (r *Relay) sweep(ctx context.Context) (wait time.Duration, more bool) {
 	began := time.Now()
 	released, more, err := r.table.Held.Sweep(ctx)
 	if released > 0 {
@@ -142,13 +158,13 @@ func (r *Relay) sweep(ctx context.Context) time.Duration {
 	}
 	if err != nil {
 		r.opts.Logger.Debug("no search for events that wait for their ordering key", "error", err)
-		return r.sweepInterval()
+		return r.sweepInterval(), false
 	}
 	pause := min(sweepPauseFactor*time.Since(began), maxSweepPause)
 	if more {
-		return pause
+		return pause, true
 	}
-	return max(pause, r.sweepInterval())
+	return max(pause, r.sweepInterval()), false
 }
 
 // releaseHeld makes events due as soon as the earlier events with the same ordering key are finished. It returns when ctx is done.

@@ -133,6 +133,9 @@ type Relay struct {
 	stats    *stats.Stats
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
+	gates     IdleGates
+	wasActive atomic.Bool // whether a poll has shown activity since idleJob last ran
+
 	scanInterval  atomic.Int64  // in nanoseconds
 	mayResume     chan struct{} // receives a value when events may wait for a pause that has ended
 	pollNow       chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected

@@ -20,7 +20,7 @@ const (
 // after the relay has started, because people run `outbox-relay status` then.
 func (r *Relay) reportJob() periodic.Job {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
-	return periodic.Job{Delay: time.Second, Wake: r.reportNow, Run: func(ctx context.Context) time.Duration {
+	return periodic.Job{Delay: time.Second, Wake: r.reportNow, Gate: &r.gates.Shared, Run: func(ctx context.Context) time.Duration {
 		report := r.Report()
 		wait := min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
 		if r.outage.err() != nil {

@@ -51,6 +51,8 @@ func (f *fakes) table() Table {
 	return Table{Outbox: f, Leases: f, Held: f, Refusals: f, Prune: f.Prune, SaveReport: f.SaveReport}
 }
 
+func (f *fakes) PruneBookmarks(context.Context) error { return nil }
+
 func (f *fakes) locked(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

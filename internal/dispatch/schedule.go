@@ -8,7 +8,8 @@ import (
 
 const (
 	// busyRate is the number of events a second above which the relay polls all the time, instead of sleeping until writers notify it. With
-	// so many events, the notifications would slow the writers down.
+	// so many events, the notifications would slow the writers down. Events that other relays claim count, too, because all writers have to
+	// notify as long as any relay sleeps.
 	busyRate = 1000
 	// quietRate is the rate below which a busy relay sleeps again. It is lower than busyRate, so that the relay does not switch back and
 	// forth.
@@ -18,6 +19,9 @@ const (
 	// pollInterval is the time from the start of one poll to the start of the next while the relay is busy. It is also the first and
 	// shortest wait of the back-off.
 	pollInterval = time.Millisecond
+	// A busy relay that gets only a part of the events polls less often, so that several relays together poll about as often as one.
+	// maxPollDelay limits the time that it adds to pollInterval.
+	maxPollDelay = 4 * time.Millisecond
 	// minPollPause is the minimum time from the end of one poll to the start of the next while the relay is busy.
 	minPollPause = pollInterval / 4
 	// Transactions that began before the relay fell asleep may insert events without notifying it. While such a transaction is open, the relay
@@ -48,17 +52,20 @@ type schedule struct {
 	nextDue      time.Time     // when the next retry or scheduled event is due; zero if there is none
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
 
-	busy           bool      // whether the relay polls all the time, because there are many events
-	events         int       // number of events found since the rate was last measured
-	rateMeasuredAt time.Time // when the rate was last measured
+	busy           bool                  // whether the relay polls all the time, because there are many events
+	events         int                   // number of events found since the rate was last measured
+	rateMeasuredAt time.Time             // when the rate was last measured
+	measuredState  scanner.DatabaseState // the result of the poll at that time
+	pollDelay      time.Duration         // added to pollInterval, because other relays claim a part of the events
 }
 
 // fullScanDue reports whether the next poll has to be a full scan.
 func (s *schedule) fullScanDue(now time.Time) bool { return !now.Before(s.nextFullScan) }
 
-// recordFullScan schedules the next full scan after one that has succeeded or failed.
+// recordFullScan schedules the next full scan after one that has succeeded or failed. It is a whole number of scan intervals later, so
+// that it needs no additional poll.
 func (s *schedule) recordFullScan(startedAt time.Time, duration time.Duration) {
-	s.nextFullScan = startedAt.Add(max(s.scanInterval, min(fullScanIntervalFactor*duration, maxFullScanInterval)))
+	s.nextFullScan = startedAt.Add(max(s.scanInterval, min(fullScanIntervalFactor*duration, maxFullScanInterval).Truncate(s.scanInterval)))
 }
 
 // hasDueEvents reports whether a retry or a scheduled event is due.
@@ -88,13 +95,25 @@ func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state sc
 	switch {
 	case claim.More:
 		s.setBusy(true)
+		s.pollDelay = 0
 	case elapsed < minRateInterval:
 		return
 	default:
-		rate := float64(s.events) / elapsed.Seconds()
+		events := max(s.events, estimateCommits(s.measuredState, state))
+		s.pollDelay = min(pollInterval*time.Duration(events-s.events)/time.Duration(max(s.events, 1)), maxPollDelay)
+		rate := float64(events) / elapsed.Seconds()
 		s.setBusy(rate > busyRate || s.busy && rate > quietRate)
 	}
-	s.events, s.rateMeasuredAt = 0, startedAt
+	s.events, s.rateMeasuredAt, s.measuredState = 0, startedAt, state
+}
+
+// estimateCommits returns an upper bound for the number of transactions that have inserted events between two polls. The sequence alone
+// would not do, because a backfill takes many numbers, but notifies only once.
+func estimateCommits(before, after scanner.DatabaseState) int {
+	if before.Xmax == 0 || after.Xmax < before.Xmax || after.LastSequence < before.LastSequence { // unknown, or another server
+		return 0
+	}
+	return int(min(after.Xmax-before.Xmax, uint64(after.LastSequence-before.LastSequence)))
 }
 
 // setBusy sets whether the relay polls all the time. If not, it depends on notifications, so setBusy requests them from the writers.
@@ -111,7 +130,7 @@ func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.Da
 	case claim.More: // more events are waiting
 		return 0, false
 	case s.busy:
-		wait = max(pollInterval-now.Sub(s.polledAt), minPollPause)
+		wait = max(pollInterval+s.pollDelay-now.Sub(s.polledAt), minPollPause)
 	case writersNotify && state.Xmin >= firstNotifyingXID: // all transactions that are open will notify the relay of their events
 		wait, sleep = s.scanInterval, true
 		s.resetBackoff()
@@ -123,6 +142,9 @@ func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.Da
 			maxWait = s.waitWithoutListener()
 		}
 		wait = s.nextBackoff(maxWait)
+		if _, pollsOnly := s.listener.(noListener); pollsOnly && 2*wait > idleAfter { // the earlier waits add up to this one
+			wait = maxWait
+		}
 		sleep = wait == maxWait
 	}
 	wait = min(wait, s.nextFullScan.Sub(now))

@@ -154,3 +154,33 @@ func TestSlowFullScansAreRare(t *testing.T) {
 		}
 	}
 }
+
+// The rates are for one second.
+func TestBusyDependsOnTheWholeOutbox(t *testing.T) {
+	for _, test := range []struct {
+		name                            string
+		claimed, inserted, transactions int
+		polls                           int // 0 if the relay sleeps
+	}{
+		{"the only relay", 1600, 1600, 3000, 1000},
+		{"one of four relays", 400, 1600, 3000, 250},
+		{"the others claim everything", 0, 1600, 3000, 200},
+		{"a backfill", 100, 50_000, 400, 0},
+		{"transactions on other tables", 100, 100, 50_000, 0},
+		{"the sequence is set back", 100, -5000, 50_000, 0},
+	} {
+		listener, now := &fakeListener{}, time.Now()
+		s := &schedule{scanInterval: time.Hour, listener: listener, nextFullScan: now.Add(time.Hour)}
+		state := scanner.DatabaseState{LastSequence: 1e9, Xmax: 1e9}
+		for range 100 {
+			now = now.Add(10 * time.Millisecond)
+			state.LastSequence += int64(test.inserted / 100)
+			state.Xmax += uint64(test.transactions / 100)
+			s.recordPoll(now, claimed(test.claimed/100), state)
+		}
+		wait, _ := s.nextWait(now, claimed(0), state)
+		if polls := int(time.Second / wait); polls != test.polls || listener.rests != (test.polls == 0) {
+			t.Errorf("%s: %d polls, want %d; writers notify: %t", test.name, polls, test.polls, listener.rests)
+		}
+	}
+}

@@ -77,6 +77,13 @@ func (w *window) count(lane scanner.Lane, events int, bytes int64) {
 	w.byLane[lane] = scanner.Limit{Events: w.byLane[lane].Events + events, Bytes: w.byLane[lane].Bytes + bytes}
 }
 
+// isEmpty reports whether no event is in flight.
+func (w *window) isEmpty() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.events == 0
+}
+
 // isFull reports whether the limit is reached, so that events have to be marked before others can be claimed.
 func (w *window) isFull() bool {
 	w.mu.Lock()

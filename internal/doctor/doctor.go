@@ -80,7 +80,6 @@ type checker struct {
 	// Results of earlier checks, which later checks use.
 	schemaIsNewer     bool     // whether the schema is newer than this program, so that its functions and indexes can't be checked
 	notificationsWork bool     // whether writers notify relays, and a test notification has arrived
-	relayCount        int      // number of connected relays
 	scanAdvice        []string // what each relay advises about its scan interval
 }
 

@@ -10,9 +10,11 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 )
 
-// maxReportAge is the age above which a report is ignored. A relay reports once a minute. But its sessions can outlive it, in a pooler or
-// if its machine has lost power.
-const maxReportAge = 3 * time.Minute
+// maxReportAge returns the age above which a report is ignored. A relay reports once a minute, and if it is idle up to seven scans later. But
+// its sessions can outlive it, in a pooler or if its machine has lost power.
+func maxReportAge(report *event.Report) time.Duration {
+	return 3*time.Minute + 7*event.ToDuration(report.ScanIntervalSeconds)
+}
 
 // CheckRouting checks that the connected relays report the same vhost, exchange and routing key template. If they do not, the destination
 // of an event depends on which relay claims it.
@@ -20,7 +22,7 @@ func CheckRouting(relays []admin.ConnectedRelay) Finding {
 	var routings []event.Routing
 	var examples []string // describes one relay for each of routings
 	for _, r := range relays {
-		if r.Report == nil || r.Report.Routing == nil || r.ReportAgeSeconds == nil || *r.ReportAgeSeconds > maxReportAge.Seconds() {
+		if r.Report == nil || r.Report.Routing == nil || r.ReportAgeSeconds == nil || *r.ReportAgeSeconds > maxReportAge(r.Report).Seconds() {
 			continue
 		}
 		if routing := *r.Report.Routing; !slices.Contains(routings, routing) {

@@ -28,8 +28,7 @@ func (s *SequenceCheck) Run(ctx context.Context, db Database, schema string) (Fi
 	}
 	type position struct{ Next, Highest int64 }
 	var p position
-	batch := &pgx.Batch{}
-	batch.Queue("select " + sql.SetLocalSearchPath)
+	batch := newBatch(db)
 	batch.Queue(statements.DoctorSequence, pgx.StrictNamedArgs{"checked": s.checked}).Query(func(rows pgx.Rows) (err error) {
 		p, err = pgx.CollectOneRow(rows, pgx.RowToStructByName[position])
 		return err

@@ -68,6 +68,18 @@ type setupRow struct {
 	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
 
+// Direct is a Database that is known not to be behind a pooler, which saves each check a statement.
+type Direct struct{ Database }
+
+// newBatch returns a batch, which is one transaction and one round trip. Behind a pooler the search_path has to be set for each transaction.
+func newBatch(db Database) *pgx.Batch {
+	batch := &pgx.Batch{}
+	if _, isDirect := db.(Direct); !isDirect {
+		batch.Queue("select " + sql.SetLocalSearchPath)
+	}
+	return batch
+}
+
 // CheckSetup checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
 // relays, the sequence, and the notification queue. It executes one cheap statement, so that relays can repeat the check every few seconds.
 //
@@ -85,9 +97,7 @@ func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bo
 		}
 	}
 	var rows []setupRow
-	// A batch is one transaction and one round trip. Behind a pooler the search_path has to be set for each transaction.
-	batch := &pgx.Batch{}
-	batch.Queue("select " + sql.SetLocalSearchPath)
+	batch := newBatch(db)
 	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects}
 	batch.Queue(statements.Setup, args).Query(func(result pgx.Rows) (err error) {
 		rows, err = pgx.CollectRows(result, pgx.RowToStructByName[setupRow])

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -171,12 +172,12 @@ func (c *checker) checkRelays(ctx context.Context) {
 			}
 		}
 	}
-	if c.relayCount = len(names); c.relayCount == 0 {
+	if len(names) == 0 {
 		c.add(check, Warning, "none is connected", "start one: outbox-relay run")
 		return
 	}
-	c.addOK(check, "%d connected: %s", c.relayCount, strings.Join(names, ", "))
-	if c.relayCount > 1 {
+	c.addOK(check, "%d connected: %s", len(names), strings.Join(names, ", "))
+	if len(names) > 1 {
 		c.findings = append(c.findings, CheckRouting(relays))
 	}
 }
@@ -220,8 +221,7 @@ func (c *checker) checkScanInterval(context.Context) {
 		c.addOK(check, "%s", strings.Join(c.scanAdvice, "; "))
 		return
 	}
-	perMinute := float64(max(c.relayCount, 1)) * float64(time.Minute) / float64(c.opts.ScanInterval)
-	cost := fmt.Sprintf("--scan-interval %s costs %.3g statements a minute", c.opts.ScanInterval, perMinute)
+	cost := stats.IdleCost(c.opts.ScanInterval, c.opts.ListenConfig != nil)
 	switch {
 	case c.notificationsWork:
 		c.addOK(check, "%s. Notifications work, so only events whose notification is lost wait for the scan. While "+

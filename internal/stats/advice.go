@@ -10,6 +10,11 @@ import (
 )
 
 const (
+	// StatementsPerScan is the maximum number of statements that an idle relay runs in a scan interval: the scan and two periodic jobs.
+	StatementsPerScan = 3
+	// heartbeatsPerMinute is the maximum number of pings with which an idle listener checks its connection.
+	heartbeatsPerMinute = 4
+
 	// The relay advises a scan interval only if it has counted at least minEvents events during at least minSpan.
 	minEvents = 1000
 	minSpan   = time.Hour
@@ -17,14 +22,14 @@ const (
 	longInterval = 30 * time.Second
 )
 
-// adviceFor returns a text that helps people to choose --scan-interval. The text says how many statements the scans cost, and how many
+// adviceFor returns a text that helps people to choose --scan-interval. The text says how many statements an idle relay runs, and how many
 // events had to wait for a scan, because their notification was lost. missedAt is when a scan last found such an event.
 func adviceFor(report *event.Report, missedAt time.Time) string {
 	span := time.Duration(report.PeriodSeconds * float64(time.Second))
 	interval := time.Duration(report.ScanIntervalSeconds * float64(time.Second))
-	cost := fmt.Sprintf("--scan-interval %s costs %s", shortDuration(interval), statementsPerMinute(interval))
+	cost := IdleCost(interval, report.Wake != "none")
 	if report.Wake == "none" {
-		return fmt.Sprintf("with --wake=none the relay looks at every scan interval, and more often while events come: %s or more", cost)
+		return fmt.Sprintf("with --wake=none the relay looks at every scan interval, and more often while events come: %s", cost)
 	}
 	waited := fmt.Sprintf("%s of %s events had to wait for the scan in the last %s",
 		withCommas(report.MissedNotifications), withCommas(report.Events), shortDuration(span))
@@ -36,24 +41,27 @@ func adviceFor(report *event.Report, missedAt time.Time) string {
 		return fmt.Sprintf("%s. %s. Before you change it, wait for %s events and %s",
 			waited, cost, withCommas(minEvents), shortDuration(minSpan))
 	case interval >= longInterval:
-		return fmt.Sprintf("%s. %s, so a longer one saves nothing", waited, cost)
+		return fmt.Sprintf("%s. %s, so a longer one saves little", waited, cost)
 	default:
-		return fmt.Sprintf("%s. %s; %s would cost %s", waited, cost, shortDuration(longInterval), scansPerMinute(longInterval))
+		return fmt.Sprintf("%s. %s; %s would cost %s", waited, cost, shortDuration(longInterval), statementsPerMinute(longInterval, true))
 	}
 }
 
-// statementsPerMinute returns how many statements a minute a scan interval costs, such as "12 statements a minute".
-func statementsPerMinute(interval time.Duration) string {
-	n := scansPerMinute(interval)
-	if n == "1" {
-		return "1 statement a minute"
+// IdleCost describes all statements of an idle relay. listens is false for --wake=none.
+func IdleCost(interval time.Duration, listens bool) string {
+	cost := fmt.Sprintf("--scan-interval %s costs an idle relay up to %s statements a minute", shortDuration(interval), statementsPerMinute(interval, listens))
+	if listens {
+		cost += fmt.Sprintf(" (%d are the listener's heartbeat)", heartbeatsPerMinute)
 	}
-	return n + " statements a minute"
+	return cost
 }
 
-// scansPerMinute returns the number of scans in a minute, as text.
-func scansPerMinute(interval time.Duration) string {
-	n := float64(time.Minute) / float64(interval)
+// statementsPerMinute returns the maximum number of statements that an idle relay runs in a minute, as text.
+func statementsPerMinute(interval time.Duration, listens bool) string {
+	n := StatementsPerScan * float64(time.Minute) / float64(interval)
+	if listens {
+		n += heartbeatsPerMinute
+	}
 	if n >= 10 {
 		return withCommas(int64(n + 0.5))
 	}

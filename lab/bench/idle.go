@@ -12,6 +12,14 @@ import (
 // idle measures the statements and the CPU time of a relay that has no events to publish. It counts the statements in PostgreSQL's log,
 // which contains the application_name of each session, so that only the relay's statements count.
 func idle(ctx context.Context, b *bench) error {
+	if err := b.measureIdle(ctx, "idle", 3*12+4); err != nil { // three for each scan, and the listener's heartbeat
+		return err
+	}
+	return b.measureIdle(ctx, "idle with --wake=none --scan-interval=30s", 3*2, "--wake=none", "--scan-interval=30s")
+}
+
+// measureIdle measures a relay with the given flags. maxStatements is the goal for a minute.
+func (b *bench) measureIdle(ctx context.Context, name string, maxStatements float64, flags ...string) error {
 	length := b.scaledDuration(time.Minute)
 	return b.withSandbox(ctx, classic, func(sb *sandbox) error {
 		if err := (outbox{}).prepare(ctx, sb); err != nil {
@@ -24,11 +32,11 @@ func idle(ctx context.Context, b *bench) error {
 				return err
 			}
 		}
-		r, err := outbox{}.run(ctx, sb)
+		r, err := outbox{flags: flags}.run(ctx, sb)
 		if err != nil {
 			return err
 		}
-		time.Sleep(5 * time.Second) // until the relay is idle
+		time.Sleep(12 * time.Second) // until the relay is idle
 		statements, err := sb.countStatements()
 		if err != nil {
 			return err
@@ -47,8 +55,8 @@ func idle(ctx context.Context, b *bench) error {
 			return err
 		}
 		minutes := length.Minutes()
-		b.report.add("idle, statements a minute", "", float64(after-statements)/minutes, 0, atMost(30))
-		b.report.add("idle, CPU of the relay", "% of a core", (cpuAfter-cpu).Seconds()/length.Seconds()*100, 0, atMost(0.1))
+		b.report.add(name+", statements a minute", "", float64(after-statements)/minutes, 0, atMost(maxStatements))
+		b.report.add(name+", CPU of the relay", "% of a core", (cpuAfter-cpu).Seconds()/length.Seconds()*100, 0, atMost(0.1))
 		for _, statement := range []string{"alter system reset all", "select pg_reload_conf()"} {
 			if _, err := sb.db.Exec(ctx, statement); err != nil {
 				return err

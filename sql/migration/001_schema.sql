@@ -590,14 +590,14 @@ revoke execute on function {{.schema}}.redeliver, {{.schema}}.discard, {{.schema
 
 -- ==== Relays ====
 --
--- The latest report of each relay. Each relay writes one every minute. `outbox-relay status` reads the reports here, because it can run on
+-- The latest report of each relay. Each relay writes one regularly. `outbox-relay status` reads the reports here, because it can run on
 -- another host than the relays.
 create table {{.schema}}.relays (
   instance    text        not null primary key,
   reported_at timestamptz not null default clock_timestamp(),
   report      jsonb       not null
 );
-comment on table {{.schema}}.relays is 'the latest report of each relay about the events that it published, written once a minute';
+comment on table {{.schema}}.relays is 'the latest report of each relay about the events that it published, written once a minute unless it is idle';
 
 -- ==== Inbox ====
 --

@@ -1,8 +1,8 @@
--- Saves the report of a relay, and deletes reports that are more than a day old.
+-- Saves the report of a relay, and deletes reports that are more than a week old. An idle relay may report only with every seventh scan.
 --   @relay    the relay's name
 --   @report   the report, as JSON
 with deleted as (
-  delete from {{.schema}}.relays where reported_at < now() - interval '1 day' and instance <> @relay::text
+  delete from {{.schema}}.relays where reported_at < now() - interval '7 days' and instance <> @relay::text
 )
 insert into {{.schema}}.relays (instance, report) values (@relay::text, @report::jsonb)
 on conflict (instance) do update set reported_at = clock_timestamp(), report = excluded.report

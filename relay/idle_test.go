@@ -1,0 +1,113 @@
+package relay_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/internal/stats"
+	"github.com/outbox-relay/outbox-relay/relay"
+)
+
+// statementLog contains the statements that a relay sends to PostgreSQL, except the listener's heartbeat.
+type statementLog struct {
+	mu    sync.Mutex
+	scans [][]string // each poll and the statements after it
+}
+
+func (l *statementLog) add(text string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.scans) == 0 || strings.Contains(text, "as above_xmax") {
+		l.scans = append(l.scans, nil)
+	}
+	l.scans[len(l.scans)-1] = append(l.scans[len(l.scans)-1], text)
+}
+
+// complete returns the scans after which another one has begun.
+func (l *statementLog) complete() [][]string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.scans[:max(len(l.scans)-1, 0)])
+}
+
+// loggedConn is a connection to PostgreSQL that logs statements. It relies on pgx writing whole messages.
+type loggedConn struct {
+	net.Conn
+	log      *statementLog
+	prepared map[string]string // texts by name
+}
+
+func (c *loggedConn) Write(data []byte) (int, error) {
+	for rest := data; len(rest) > 0 && rest[0] != 0; { // the first message of a connection has no type
+		end := 1 + binary.BigEndian.Uint32(rest[1:])
+		fields := strings.SplitN(string(rest[5:end]), "\x00", 3)
+		switch rest[0] {
+		case 'Q': // Query
+			c.log.add(fields[0])
+		case 'P': // Parse
+			c.prepared[fields[0]] = fields[1]
+		case 'B': // Bind
+			if text := c.prepared[fields[1]]; !strings.Contains(text, "pg_notify") || !bytes.Contains(rest[:end], []byte(" echo")) {
+				c.log.add(text)
+			}
+		}
+		rest = rest[end:]
+	}
+	return c.Conn.Write(data)
+}
+
+// Every ten seconds three checks are due together, so they have to take turns.
+//
+//test:slow waits for twenty scans
+func TestIdleRelayRunsThreeStatementsAScan(t *testing.T) {
+	t.Parallel()
+	for _, pollOnly := range []bool{false, true} {
+		t.Run(fmt.Sprint("PollOnly=", pollOnly), func(t *testing.T) {
+			t.Parallel()
+			var log statementLog
+			c := connectShop(stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, stacktest.SharedAMQP(t))
+			t.Cleanup(c.close) // the server is its own, because open transactions of other tests would keep the relay awake
+			config := c.config(t)
+			config.PollOnly, config.ScanInterval = pollOnly, time.Second
+			conn := config.Database.ConnConfig
+			dial := conn.DialFunc
+			conn.TLSConfig, conn.Fallbacks = nil, nil
+			conn.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+				socket, err := dial(ctx, network, address)
+				return &loggedConn{socket, &log, map[string]string{}}, err
+			}
+			start(t, must(relay.New(config)))
+			c.enqueue("outbox")
+			stacktest.Await(t, c.messages, "the event")
+
+			// The back-off after an event has up to ten polls, and then the relay needs some scans to become idle.
+			first := len(log.complete()) + 10
+			if pollOnly {
+				first += 10
+			}
+			stacktest.Eventually(t, "the relay is idle", func() bool { return len(log.complete()) >= first+3 })
+			stacktest.Eventually(t, "twelve more scans", func() bool { return len(log.complete()) >= first+15 })
+			scans := log.complete()[first+3:]
+			for _, statements := range scans {
+				if len(statements) > stats.StatementsPerScan {
+					t.Errorf("%d statements in one scan interval: %.70q", len(statements), statements)
+				}
+			}
+			for job, text := range map[string]string{"sweep": "next_waits_for", "check of the set-up": "pg_notification_queue_usage"} {
+				if !strings.Contains(fmt.Sprint(scans), text) {
+					t.Errorf("no %s in %d scans", job, len(scans))
+				}
+			}
+		})
+	}
+}
