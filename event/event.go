@@ -52,6 +52,8 @@ type Event struct {
 	Attempt       int  // the number of this attempt; the first is 1
 	Redeliveries  int  // how often an operator has redelivered the event
 	Nacked        bool // whether a queue has rejected the event before (basic.nack)
+	// WaitedFor is Outcome.Destination of the event's last outcome, or empty.
+	WaitedFor string
 
 	// Oversize is the size of payload and headers in bytes if it is above the relay's limit, and otherwise 0. Then Payload and Headers were
 	// not read, and the event is Unsendable.
@@ -104,7 +106,8 @@ func (v Verdict) String() string {
 	return [...]string{"unsent", "unknown", "acked", "nacked", "returned", "refused", "impossible"}[v]
 }
 
-// Outcome is the result of publishing one event, with details. Reason is a text for people; it is empty for Acked.
+// Outcome is the result of publishing one event, with details. Reason is a text for people; it is empty for Acked, and if
+// an event goes on waiting for the same reason.
 type Outcome struct {
 	Verdict Verdict
 	Reason  string
@@ -112,7 +115,8 @@ type Outcome struct {
 	// RetryAfter is the time to wait before the next attempt, because RabbitMQ will probably not accept the event sooner. It is set only for
 	// Unsent, Unknown and Nacked; 0 means that the event can be sent again at once.
 	RetryAfter time.Duration
-	// Destination identifies the exchange and routing key that do not accept messages now. It is set if RetryAfter is, and contains only ASCII.
+	// Destination names the events that wait together, such as those of one exchange and routing key, or is empty. It is ASCII without
+	// spaces. If it is set, RetryAfter can be hours, because the publisher asks for the events when it can send them.
 	Destination string
 }
 

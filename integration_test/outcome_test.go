@@ -224,3 +224,29 @@ func TestPermissionTakenAwayWhileRunning(t *testing.T) {
 	relay.logged("RabbitMQ accepts messages for the configured exchange again")
 	relay.ready().stop()
 }
+
+// Each event with a wrong exchange spends its own attempts. The others are neither repeated nor pay, and the log stays short.
+func TestManyWrongExchangesHarmNoOthers(t *testing.T) {
+	t.Parallel()
+	o, l := newOutbox(t), newLedger()
+	c := o.consume()
+	relay := o.relay("--max-attempts=2", "--backoff-base=50ms").ready()
+	for range 10 {
+		o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, exchange)
+			select 'order', '1', 'wrong', '{}', 'typo-' || random() from generate_series(1, 15)`)
+		o.insert(l, "innocent", 50)
+	}
+	o.eventually("each event has spent its own attempts", func() bool {
+		return o.count("select count(*) from "+o.events+` where (event_type, status::text, attempts)
+			not in (('wrong', 'DEAD', 2), ('innocent', 'PUBLISHED', 1))`) == 0 && c.events() == l.count()
+	})
+	if n := c.messages() - c.events(); n > 0 {
+		t.Errorf("%d events came twice", n)
+	}
+	for text, limit := range map[string]int{`WARN","msg":"event failed`: 2, `ERROR","msg":"event is DEAD`: 2, "lost the connection": 0} {
+		if n := strings.Count(relay.log.String(), text); n > limit {
+			t.Errorf("%q was logged %d times", text, n)
+		}
+	}
+	relay.stop()
+}

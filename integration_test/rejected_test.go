@@ -53,3 +53,29 @@ func TestFullQueueCostsNobodyAnything(t *testing.T) {
 	relay.stop()
 	t.Logf("%d copies of %d events", healthy.messages()-many, many)
 }
+
+// All routing keys share one budget of retries. Most events then wait for many minutes, so they are published in time only if a relay asks
+// for them. Here that is another relay than the one that made them wait.
+func TestFullQueueOfManyRoutingKeys(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	healthy := o.consume()
+	const many = 3000
+	full := "full-" + o.exchange
+	queue(t, healthy, full, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, o.exchange, "#")
+	const ownKeys = "--routing-key={{.EventType}}.{{.ID}}"
+	relay := o.relay(ownKeys, noScan).asleep(o)
+	o.insert(newLedger(), "full", many)
+	o.eventually("each event is sent, and some again", func() bool { return healthy.events() == many && healthy.messages() >= many+3 })
+	relay.stop()
+	if copies := healthy.messages() - many; copies > 30 {
+		t.Errorf("the healthy queue got %d copies", copies)
+	}
+	_, err := healthy.channel.QueueDelete(full, false, false, false)
+	must(t, err)
+	relay = o.relay(ownKeys, noScan)
+	o.eventually("all but the events that wait alone are PUBLISHED at their first attempt", func() bool {
+		return o.count("select count(*) from "+o.events+" where status = 'PUBLISHED' and attempts = 1") >= many-32
+	})
+	relay.stop()
+}

@@ -12,26 +12,21 @@ import (
 )
 
 // errConfirmTimeout means that RabbitMQ did not confirm an event within Options.ConfirmTimeout.
-var errConfirmTimeout = errors.New("no confirm in time")
+var errConfirmTimeout = errors.New("RabbitMQ gave no confirm in time (--confirm-timeout)")
+
+const mandatory, immediate = true, false // flags of all messages
 
 // batch contains the events of one call of Publish, and their outcomes. All events are sent on the same session.
 type batch struct {
-	session        *session
-	builder        *messageBuilder
-	breakers       *breakers
-	ignoreBreakers bool // whether to send events even if the circuit breaker of their destination is open
-	events         []event.Event
-	outcomes       []event.Outcome              // one for each event, in the same order
-	confirms       []*amqp.DeferredConfirmation // one for each event, in the same order; nil if the event was not sent
-	sentCount      int64                        // number of events that were sent
-	lastSentAt     time.Duration                // session.unblockedTime() when the last event was sent; the confirm timeout begins then
-}
-
-func newBatch(s *session, builder *messageBuilder, b *breakers, events []event.Event) *batch {
-	return &batch{
-		session: s, builder: builder, breakers: b, events: events,
-		outcomes: make([]event.Outcome, len(events)), confirms: make([]*amqp.DeferredConfirmation, len(events)),
-	}
+	*Publisher
+	session    *session
+	events     []event.Event
+	outcomes   []event.Outcome              // one for each event, in the same order
+	confirms   []*amqp.DeferredConfirmation // one for each event, in the same order; nil if the event was not sent on the main channel
+	probes     map[int]chan event.Outcome   // receive the outcomes of probes, by index of the event
+	postponed  []int                        // indices of the events that wait for the result of another event's probe
+	sentCount  int64                        // number of events that were sent on the main channel
+	lastSentAt time.Duration                // session.unblockedTime() when the last event was sent; the confirm timeout begins then
 }
 
 // unsentOutcomes returns the outcomes of events that were not sent. They have the verdict Unsent and the given reason.
@@ -43,21 +38,34 @@ func unsentOutcomes(events []event.Event, reason string) []event.Outcome {
 	return outcomes
 }
 
-// send publishes up to limit events. It stops when ctx is done, the session is lost, or RabbitMQ blocks publishers. The remaining events
-// get the outcome Unsent. If RabbitMQ does not read from the connection, send may block until ctx is done.
-func (b *batch) send(ctx context.Context, limit int64) {
+// send publishes the events, except those that the breaker postpones. If RabbitMQ does not read from the connection, send may block until
+// ctx is done. The caller holds publishMu.
+func (b *batch) send(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { b.session.socket.setBufferUnlimited(true) })()
+	now := time.Now()
 	for i := range b.events {
-		reason := b.notReadyReason(ctx)
-		if reason == "" && b.sentCount == limit {
-			reason = "too many events are in flight"
+		if b.publish(ctx, i, now) != nil {
+			b.postponed = append(b.postponed, i)
 		}
-		if reason == "" {
-			reason = b.publish(i)
+	}
+	b.lastSentAt = b.session.unblockedTime()
+}
+
+// sendPostponed publishes the postponed events in order, each as soon as the breaker has decided about it.
+func (b *batch) sendPostponed(ctx, awaitCtx context.Context) {
+	defer context.AfterFunc(ctx, func() { b.session.socket.setBufferUnlimited(true) })()
+	for len(b.postponed) > 0 && awaitCtx.Err() == nil {
+		b.publishMu.Lock()
+		askAgain := b.publish(ctx, b.postponed[0], time.Now())
+		b.publishMu.Unlock()
+		if askAgain == nil {
+			b.postponed = b.postponed[1:]
+			continue
 		}
-		if reason != "" {
-			copy(b.outcomes[i:], unsentOutcomes(b.events[i:], reason))
-			break
+		select {
+		case <-askAgain:
+		case <-ctx.Done():
+		case <-awaitCtx.Done():
 		}
 	}
 	b.lastSentAt = b.session.unblockedTime()
@@ -65,54 +73,61 @@ func (b *batch) send(ctx context.Context, limit int64) {
 
 // notReadyReason returns the reason why no event can be sent now, or "" if events can be sent.
 func (b *batch) notReadyReason(ctx context.Context) string {
-	select {
-	case <-b.session.lost:
+	switch {
+	case b.session.isLost():
 		return "the connection to RabbitMQ was lost: " + errorText(b.session.lossCause)
-	case <-ctx.Done():
+	case ctx.Err() != nil || b.isStopped:
 		return "the relay is stopping"
-	default:
-	}
-	if b.session.blocked.Load() {
+	case b.session.blocked.Load():
 		return "RabbitMQ is blocking publishers"
+	case b.session.inFlight.Load() >= int64(b.opts.MaxInFlight):
+		return "too many events are in flight"
 	}
 	return ""
 }
 
-// publish sends the event with index i. If the event is invalid, or has to wait because its destination does not accept messages at
-// present, publish sets the event's outcome instead of sending it. If the connection is lost, publish returns the reason why no more events
-// can be sent. In all other cases it returns "".
-func (b *batch) publish(i int) (stopReason string) {
+// publish sends the event with index i, or sets its outcome. If the breaker can't decide yet, publish returns a channel that is closed when
+// it should be called again. The caller holds publishMu.
+func (b *batch) publish(ctx context.Context, i int, now time.Time) (askAgain <-chan struct{}) {
+	if b.outcomes[i].Reason = b.notReadyReason(ctx); b.outcomes[i].Reason != "" {
+		return nil
+	}
 	dest, msg, err := b.builder.build(&b.events[i], b.session.frameMax)
 	if err != nil {
 		b.outcomes[i] = event.Outcome{Verdict: event.Unsendable, Reason: err.Error()}
-		return ""
+		return nil
 	}
-	if !b.ignoreBreakers {
-		if outcome, wait := b.breakers.mustWait(&b.events[i], dest); wait {
-			b.outcomes[i] = outcome
-			return ""
+	d := b.breaker.admit(&b.events[i], dest, now)
+	if pr := d.probe; pr != nil {
+		if b.probes == nil {
+			b.probes = map[int]chan event.Outcome{}
 		}
+		result, p, s := make(chan event.Outcome, 1), b.Publisher, b.session
+		b.probes[i] = result
+		p.goroutines.Go(func() { p.runProbe(ctx, s, pr, result) })
 	}
-	const mandatory, immediate = true, false
-	confirm, err := b.session.ch.PublishWithDeferredConfirm(dest.exchange, dest.routingKey, mandatory, immediate, msg)
-	if err != nil {
+	if !d.send {
+		b.outcomes[i] = d.outcome
+		return d.askAgain
+	}
+	if b.confirms[i], err = b.session.ch.PublishWithDeferredConfirm(dest.exchange, dest.routingKey, mandatory, immediate, msg); err != nil {
 		// RabbitMQ discards a message that it has received only in part, so this event counts as not sent.
-		return "the connection to RabbitMQ was lost: " + errorText(err)
+		b.outcomes[i].Reason = "the connection to RabbitMQ was lost: " + errorText(err)
+		return nil
 	}
-	b.confirms[i] = confirm
 	b.sentCount++
-	return ""
+	b.session.inFlight.Add(1)
+	return nil
 }
 
-// collectConfirms waits for the confirms of all events that were sent, and sets the outcomes of the confirmed events. It returns the indices
-// of the unconfirmed events, and the reason why they have no confirm. If this reason is errConfirmTimeout, the caller has to close the
-// session with abandonSession, because the confirms of later events are delayed, too.
+// collectConfirms waits for the confirms of all events that were sent on the main channel, and sets the outcomes of the confirmed events.
+// It returns the indices of the unconfirmed events, and the reason why they have no confirm. After a timeout it closes the session, because
+// a queue that gives no confirms soon keeps RabbitMQ from reading the later messages on the same channel.
 func (b *batch) collectConfirms(ctx context.Context, timeout time.Duration) (unconfirmed []int, cause error) {
 	// Unconfirmed events still count as in flight, because RabbitMQ may return them later. The channel for returned messages must have room
 	// for them.
 	defer func() { b.session.inFlight.Add(int64(len(unconfirmed)) - b.sentCount) }()
 	w := &confirmWaiter{session: b.session, timeoutAt: b.lastSentAt + timeout}
-	defer w.stop()
 	for i, confirm := range b.confirms {
 		if confirm == nil {
 			continue
@@ -140,22 +155,13 @@ func (b *batch) collectConfirms(ctx context.Context, timeout time.Duration) (unc
 		// the same error as for a missing confirm.
 		cause = errConfirmTimeout
 	}
-	return unconfirmed, cause
-}
-
-// abandonSession closes the session after a confirm timeout, because a queue that gives no confirms soon keeps RabbitMQ from reading the
-// later messages on the same channel. It returns the cause. If RabbitMQ does not even send heartbeats, the cause is the connection.
-// Otherwise it is the destination of the first unconfirmed event, and abandonSession opens the circuit breaker of this destination.
-func (b *batch) abandonSession(firstUnconfirmed int, timeout time.Duration) (cause error) {
-	if since, missing := b.session.socket.sinceLastRead(); missing {
-		cause = fmt.Errorf("RabbitMQ has sent nothing for %s, not even a heartbeat", since.Round(time.Second))
-	} else {
-		dest := b.builder.destinationOf(&b.events[firstUnconfirmed])
-		b.breakers.openUnresponsive(dest)
-		cause = fmt.Errorf("RabbitMQ gave no confirm in %s (--confirm-timeout) for %s", timeout, dest)
+	if isConfirmTimeout(cause) {
+		if since, missing := b.session.socket.sinceLastRead(); missing { // so the connection is the cause, and not a queue
+			cause = fmt.Errorf("RabbitMQ has sent nothing for %s, not even a heartbeat", since.Round(time.Second))
+		}
+		b.session.abort(cause)
 	}
-	b.session.abort(cause)
-	return cause
+	return unconfirmed, cause
 }
 
 // outcome returns the outcome of the event with index i, which must have been sent. If RabbitMQ has not answered yet, confirmed is false.
@@ -171,20 +177,24 @@ func (b *batch) outcome(i int) (_ event.Outcome, confirmed bool) {
 	switch {
 	case confirm.Acked() && !b.session.takeReturn(e.ID):
 		return event.Outcome{Verdict: event.Acked}, true
-	case confirm.Acked():
-		return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: returnedReason(b.builder.destinationOf(e))}, true
-	case b.session.ch.IsClosed():
+	case !confirm.Acked() && b.session.ch.IsClosed():
 		return event.Outcome{}, false
 	}
-	return event.Outcome{Verdict: event.Nacked, Reason: rejectedReason(b.builder.destinationOf(e))}, true
+	return confirmedOutcome(b.builder.destinationOf(e), confirm.Acked(), true), true
 }
 
-// returnedReason returns the text for the last_error column of events that RabbitMQ returned.
-func returnedReason(dest destination) string {
-	if dest.exchange == "" {
-		return fmt.Sprintf("there is no queue %q (312 NO_ROUTE)", dest.routingKey)
+// confirmedOutcome returns the outcome of an event that RabbitMQ has answered with an ack or a nack.
+func confirmedOutcome(dest destination, isAcked, isReturned bool) event.Outcome {
+	switch {
+	case !isAcked:
+		return event.Outcome{Verdict: event.Nacked, Reason: fmt.Sprintf("RabbitMQ did not accept it (basic.nack): a queue bound to %s is full, "+
+			"has no leader, or has failed; no attempt is spent, and it is sent again when the queue accepts messages", dest)}
+	case !isReturned:
+		return event.Outcome{Verdict: event.Acked}
+	case dest.exchange == "":
+		return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: fmt.Sprintf("there is no queue %q (312 NO_ROUTE)", dest.routingKey)}
 	}
-	return fmt.Sprintf("no queue is bound to %s (312 NO_ROUTE)", dest)
+	return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: fmt.Sprintf("no queue is bound to %s (312 NO_ROUTE)", dest)}
 }
 
 // confirmWaiter waits for the confirms of a batch, one after another. There is one timeout for the whole batch. The time for which RabbitMQ
@@ -207,13 +217,8 @@ func (w *confirmWaiter) wait(ctx context.Context, confirm *amqp.DeferredConfirma
 		w.timer = time.NewTimer(w.timeLeft())
 	}
 	for {
-		if w.timeLeft() <= 0 && !w.session.blocked.Load() {
-			select {
-			case <-w.session.lost:
-				return w.session.lossCause
-			default:
-				return errConfirmTimeout
-			}
+		if w.timeLeft() <= 0 && !w.session.blocked.Load() && !w.session.isLost() {
+			return errConfirmTimeout
 		}
 		select {
 		case <-confirm.Done():
@@ -230,12 +235,6 @@ func (w *confirmWaiter) wait(ctx context.Context, confirm *amqp.DeferredConfirma
 
 // timeLeft returns the time until the wait times out.
 func (w *confirmWaiter) timeLeft() time.Duration { return w.timeoutAt - w.session.unblockedTime() }
-
-func (w *confirmWaiter) stop() {
-	if w.timer != nil {
-		w.timer.Stop()
-	}
-}
 
 // unknownOutcome returns the outcome of an event that was sent but not confirmed. cause is the reason why no confirm came.
 func unknownOutcome(cause error) event.Outcome {

@@ -5,162 +5,262 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
-
-// breakers contains circuit breakers, which prevent a queue that does not work from delaying the events of all other queues. There is a
-// breaker for each destination (an exchange with a routing key) that does not accept messages now. A destination that works has no breaker.
-//
-// While a breaker is open, most events for its destination are not sent, and have the outcome Unsent. The relay then sets their status back
-// to PENDING without counting the attempt, and tries them again after Outcome.RetryAfter. When the destination works again, the relay tries
-// them at once.
-//
-// A breaker opens for one of two reasons:
-//
-//   - The destination is unresponsive, which means that it gave no confirm in time. An example is a quorum queue without a majority.
-//     RabbitMQ then also delays the confirms of all later messages on the same channel. So nothing is sent to this destination on the main
-//     session. Instead, one event at a time is sent on a separate session, until RabbitMQ answers.
-//   - The destination rejects messages, which means that one of its queues answered with basic.nack, because it is full or has no leader.
-//     This delays no other events. Each new event is still sent once, because other queues with the same binding accept it. Only retries
-//     are limited, because each retry gives these other queues another copy. One retry is sent per second, and two more for each event that
-//     the destination accepts. So a queue that works again soon gets all its events.
-//
-// Any goroutine may call the methods.
-type breakers struct {
-	log           *slog.Logger
-	nextTest      chan probe               // the event that is sent next to test an unresponsive destination; capacity 1
-	retryRequests chan event.WaitingFilter // tells the relay which waiting events can be sent now
-
-	mu   sync.Mutex
-	open map[destination]*breaker // the open breakers; a destination that works has none, so the map is usually empty
-}
-
-// breaker is the open circuit breaker of one destination.
-type breaker struct {
-	rejects     bool // whether the destination rejects messages; otherwise it is unresponsive
-	openedAt    time.Time
-	lastEventAt time.Time // when the relay last wanted to send an event to the destination
-	lastTestAt  time.Time // when an event was last sent to find out whether the destination works again; zero if none was sent
-	wasLogged   bool      // whether a line was logged when the breaker opened; if so, another is logged when it closes
-
-	// An unresponsive destination is usually tested on a separate session. If RabbitMQ denies a second connection, these fields are used:
-	testOnMainSession      bool // whether the next event is sent on the main session, as a test
-	wasTestedOnMainSession bool // whether there was such a test; if so, a confirm on the main session closes the breaker
-
-	// Only used if the destination rejects messages:
-	lastNackAt, lastAckAt time.Time
-	retryQuota            int // number of retries that may be sent without a delay; if 0, one retry is sent in each minRetryInterval
-}
 
 const (
-	// maxBreakers is the maximum number of open breakers. It limits the memory if each event has a routing key of its own.
-	maxBreakers = 10_000
-	// A breaker is logged only if fewer than maxLoggedBreakers others are open. If many routing keys lead to the same queue, one failure can
-	// open many breakers.
-	maxLoggedBreakers = 10
-	// unusedTimeout is how long a breaker stays open if the relay has no more events for the destination. Another relay may have sent the
-	// waiting events, or somebody may have discarded them.
-	unusedTimeout = 2 * time.Hour
+	maxCircuits = 20_000 // limits the memory; a forgotten circuit only costs another probe
+	maxProbes   = 190    // at the same time; each needs a channel
+	probeShare  = 8      // a probeGroup may use one in so many of the free channels
+	maxDenials  = 50     // in a second, for each probeGroup; each costs RabbitMQ a channel and a log entry
+
+	deniedTime = 250 * time.Millisecond // how long a denial also applies to other events
+	silentTime = time.Minute            // how long an exchange stays split after the last sign of a silent queue
+	memoryTime = 30 * time.Minute       // how long other circuits are remembered; longer than the usual delay between two attempts
 )
 
-func newBreakers(log *slog.Logger) *breakers {
-	return &breakers{
-		log: log, nextTest: make(chan probe, 1), retryRequests: make(chan event.WaitingFilter, 100), open: map[destination]*breaker{},
+// state is the state of a circuit. A missing circuit counts as untried.
+type state uint8
+
+const (
+	untried  state = iota // the next event is sent as a probe
+	closed                // RabbitMQ has answered the probe, so events are sent on the main channel
+	halfOpen              // the probe is in flight, and other events wait in memory for its result
+	denied                // open, because RabbitMQ has denied the probe; other events get the same outcome
+	silent                // open, because the probe's confirm is overdue; other events wait in the table
+	split                 // some routing keys of the exchange are denied or silent, so each has a circuit of its own
+)
+
+// scope names a circuit: an exchange, one of its routing keys, or a single event that may have closed the main channel.
+type scope struct {
+	destination
+	isKey bool
+	event uuid.UUID
+}
+
+func exchangeScope(d destination) scope { return scope{destination: destination{exchange: d.exchange}} }
+
+type circuit struct {
+	state           state
+	since, until    time.Time     // when the state began, and when the circuit is forgotten
+	denial          event.Outcome // only if the state is denied
+	needsConnection bool          // only for a single event: whether it may have closed the whole connection
+}
+
+// probeGroup identifies probes that share limits. Events of one type usually go to the same queues, so faulty ones can't use up the probes
+// that other types need.
+type probeGroup struct {
+	exchange, eventType string // exchange is empty unless it is split
+	isRetry             bool
+}
+
+// breaker decides for each event whether it is sent on the main channel, as a probe, or not now (docs/design.md, "The circuit breaker").
+// Any goroutine may call admit, suspect, recordOverdue, recordProbe, recordOutcomes and tick. Callers of the other methods hold mu.
+type breaker struct {
+	exchange             string // the configured exchange, which needs no probe, because connecting checks it
+	log                  *slog.Logger
+	silentLog, rejectLog throttle.Throttle
+	retryRequests        chan event.WaitingFilter
+
+	mu       sync.Mutex
+	circuits map[scope]*circuit
+	probes   map[*probe]struct{}             // the probes in flight
+	denials  map[probeGroup]int              // since the last tick
+	changed  chan struct{}                   // closed and replaced when a probe ends or is overdue
+	lists    map[string]map[string]*waitList // by budget and id
+
+	logged     destination // the destination in the last warning
+	loggedList *waitList   // its list, whose end is logged, too
+}
+
+func newBreaker(exchange string, log *slog.Logger) *breaker {
+	return &breaker{
+		exchange: exchange, log: log, retryRequests: make(chan event.WaitingFilter, 100), changed: make(chan struct{}),
+		circuits: map[scope]*circuit{}, probes: map[*probe]struct{}{}, denials: map[probeGroup]int{}, lists: map[string]map[string]*waitList{},
 	}
 }
 
-// add opens a breaker for a destination, and returns it. The parameter rejects is true if the destination rejects messages, and false if it
-// is unresponsive. If there are already maxBreakers, add removes them all first. The caller holds b.mu.
-func (b *breakers) add(dest destination, rejects bool) *breaker {
-	if len(b.open) >= maxBreakers {
-		clear(b.open)
-	}
-	now := time.Now()
-	added := &breaker{rejects: rejects, openedAt: now, lastEventAt: now, wasLogged: len(b.open) < maxLoggedBreakers}
-	b.open[dest] = added
-	return added
+// decision says what to do with an event. One field is set.
+type decision struct {
+	send     bool            // send the event on the main channel
+	probe    *probe          // run this probe
+	askAgain <-chan struct{} // call admit again when this channel is closed
+	outcome  event.Outcome   // do not send the event
 }
 
-// mustWait reports whether an event has to wait, because its destination does not accept messages now. If so, mustWait also returns the
-// event's outcome.
-func (b *breakers) mustWait(e *event.Event, dest destination) (outcome event.Outcome, wait bool) {
+// admit decides what to do with an event. It never waits.
+func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decision {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch br := b.open[dest]; {
-	case br == nil:
-		return outcome, false
-	case br.rejects:
-		return event.Outcome{RetryAfter: br.retryDelay(), Destination: dest.id(), Reason: rejectedReason(dest)}, !br.allowEvent(e)
-	case br.testOnMainSession:
-		br.testOnMainSession = false
-		return outcome, false
-	default:
-		return event.Outcome{RetryAfter: b.delayUnresponsive(e, br), Destination: dest.id(), Reason: unresponsiveReason(dest)}, true
+	sc := exchangeScope(dest)
+	c, own := b.find(sc, now), b.find(scope{event: e.ID}, now)
+	group := probeGroup{eventType: e.Type, isRetry: e.Attempt > 1}
+	if exchange := c; c != nil && c.state == split {
+		sc, group.exchange = scope{destination: dest, isKey: true}, dest.exchange
+		if c = b.find(sc, now); c != nil && c.state == closed && c.since.Before(exchange.since) {
+			c = nil
+		}
 	}
+	works := c != nil && c.state == closed || c == nil && !sc.isKey && dest.exchange == b.exchange
+	switch {
+	case c == nil:
+	case c.state == halfOpen:
+		return decision{askAgain: b.changed}
+	case c.state == denied:
+		return decision{outcome: c.denial}
+	case c.state == silent:
+		return decision{outcome: b.waitForConfirms(e, dest)}
+	case c.state == closed:
+		c.until = now.Add(memoryTime)
+	}
+	needsProbe := !works || own != nil
+	if needsProbe {
+		if d, limited := b.limitProbes(e, dest, group); limited {
+			return d
+		}
+	}
+	if e.Nacked || e.WaitedFor != "" && !works {
+		if l := b.listOf(e, dest); !l.takeTurn() {
+			return decision{outcome: b.wait(l, "")}
+		}
+	}
+	if !needsProbe {
+		return decision{send: true}
+	}
+	p := &probe{event: *e, dest: dest, scope: sc, group: group, needsConnection: own != nil && own.needsConnection}
+	b.probes[p] = struct{}{}
+	if !works {
+		p.circuit = b.set(sc, halfOpen, memoryTime)
+	}
+	return decision{probe: p}
 }
 
-// recordOutcomes updates the breakers with the outcomes of a batch. It reports whether a queue has rejected an event, and sets RetryAfter
-// in the outcomes of rejected events.
-func (b *breakers) recordOutcomes(builder *messageBuilder, events []event.Event, outcomes []event.Outcome) (anyRejected bool) {
+// limitProbes reports whether a group can't have another probe now, and what to do with the event instead.
+func (b *breaker) limitProbes(e *event.Event, dest destination, group probeGroup) (_ decision, limited bool) {
+	if b.denials[group] >= maxDenials {
+		reason := "not tried yet, because RabbitMQ denies many other destinations: " + dest.String()
+		return decision{outcome: b.wait(b.list(untriedBudget+"/"), reason)}, true
+	}
+	used, endsSoon := 0, false
+	for p := range b.probes {
+		if p.group == group {
+			used++
+		}
+		endsSoon = endsSoon || p.overdueList == "" && (p.group == group || len(b.probes) == maxProbes)
+	}
+	switch {
+	case used*probeShare < maxProbes-len(b.probes):
+		return decision{}, false
+	case endsSoon:
+		return decision{askAgain: b.changed}, true
+	}
+	return decision{outcome: b.waitForConfirms(e, dest)}, true
+}
+
+// suspect records that an event got no confirm on the main channel. Whatever may be the cause has to pass a probe again.
+func (b *breaker) suspect(e *event.Event, dest destination, cause error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	acks := map[destination]int{} // number of events that each destination has accepted since it last rejected one
-	for i := range outcomes {
-		switch o := &outcomes[i]; {
-		case o.Verdict == event.Nacked:
-			dest := builder.destinationOf(&events[i])
-			o.RetryAfter, o.Destination, anyRejected = b.recordNack(dest), dest.id(), true
-			delete(acks, dest)
-		case o.Verdict == event.Acked && len(b.open) > 0:
-			acks[builder.destinationOf(&events[i])]++
-		}
-	}
-	for dest, n := range acks {
-		b.recordAcks(dest, n)
-	}
-	return anyRejected
-}
-
-// recordAcks records that a destination accepted n events. If it rejected events before, recordAcks asks the relay to retry some of those
-// that wait, and more each time. The caller holds b.mu.
-func (b *breakers) recordAcks(dest destination, n int) {
-	switch br := b.open[dest]; {
-	case br == nil:
-	case br.rejects:
-		if br.lastAckAt.Before(br.lastNackAt) {
-			b.requestTestRetries(dest)
-		}
-		br.lastAckAt = time.Now()
-		br.retryQuota += 2 * n
-		b.retryNow(event.WaitingFilter{Destination: dest.id(), Limit: br.retryQuota})
-	case br.wasTestedOnMainSession:
-		b.closeUnresponsive(dest)
+	c := b.find(exchangeScope(dest), time.Now())
+	switch {
+	case isExchangeDenied(cause) && (c == nil || c.state != split):
+		b.set(exchangeScope(dest), untried, memoryTime)
+	case isExchangeDenied(cause), isTopicDenied(cause), isConfirmTimeout(cause):
+		b.split(dest, silentTime).since = time.Now() // routing keys that worked until now are probed again
+	case isCausedByEvent(cause):
+		b.set(scope{event: e.ID}, untried, memoryTime)
 	}
 }
 
-// removeUnneeded removes the breakers of destinations that have accepted all events for minAcceptingTime, or had no events for
-// unusedTimeout.
-func (b *breakers) removeUnneeded() {
+// recordOverdue opens the circuit of a probe that has no confirm yet, and returns the outcome of its event.
+func (b *breaker) recordOverdue(p *probe) event.Outcome {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for dest, br := range b.open {
-		if time.Since(br.lastEventAt) > unusedTimeout {
-			delete(b.open, dest)
-		} else if br.rejects && br.lastAckAt.After(br.lastNackAt) && time.Since(br.lastNackAt) >= minAcceptingTime {
-			b.closeRejecting(dest)
+	defer b.signalChange()
+	o := b.waitForConfirms(&p.event, p.dest)
+	o.Verdict, p.overdueList, p.scope = event.Unknown, o.Destination, scope{destination: p.dest, isKey: true}
+	p.circuit = b.set(p.scope, silent, memoryTime)
+	if b.silentLog.Allow() {
+		b.logged, b.loggedList = p.dest, b.list(o.Destination)
+		b.log.Warn("a destination gives no confirms: its events wait, one is tried at a time",
+			"exchange", p.dest.exchange, "routing_key", p.dest.routingKey)
+	}
+	return o
+}
+
+// recordProbe records the end of a probe. cause is the reason why no confirm came, or nil.
+func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer b.signalChange()
+	delete(b.probes, p)
+	isCurrent := p.circuit != nil && b.circuits[p.scope] == p.circuit
+	if isCurrent {
+		delete(b.circuits, p.scope)
+	}
+	switch {
+	case o.Verdict == event.ClosedChannel && isExchangeDenied(cause):
+		b.denials[p.group]++
+		b.set(exchangeScope(p.dest), denied, deniedTime).denial = o
+	case isTopicDenied(cause):
+		b.denials[p.group]++
+		b.split(p.dest, memoryTime)
+		b.set(scope{destination: p.dest, isKey: true}, denied, deniedTime).denial = o
+	case isCausedByEvent(cause):
+		b.set(scope{event: p.event.ID}, untried, memoryTime).needsConnection = !isOnlyChannelClosed(cause)
+	case cause == nil:
+		delete(b.circuits, scope{event: p.event.ID})
+		if isCurrent {
+			b.set(p.scope, closed, memoryTime)
+		}
+		if p.overdueList != "" {
+			b.recordAccepted(b.list(p.overdueList), 1)
 		}
 	}
 }
 
-// retryNow asks the relay to retry waiting events at once. The parameter filter selects these events. If too many requests are pending,
-// retryNow does nothing, and the relay retries the events when their delay is over.
-func (b *breakers) retryNow(filter event.WaitingFilter) {
-	select {
-	case b.retryRequests <- filter:
-	default:
-	}
+// waitForConfirms returns the outcome of an event that has to wait for a silent queue.
+func (b *breaker) waitForConfirms(e *event.Event, dest destination) event.Outcome {
+	b.split(dest, silentTime)
+	return b.wait(b.listFor(e, dest), "a queue gives no confirms: one event is tried at a time for "+dest.String())
 }
 
-// RetryRequests returns a channel that receives a value when a destination accepts messages again. The value selects the waiting events
-// that the relay should retry now.
-func (p *Publisher) RetryRequests() <-chan event.WaitingFilter { return p.breakers.retryRequests }
+// split keeps the exchange of dest split for at least d, and returns its circuit.
+func (b *breaker) split(dest destination, d time.Duration) *circuit {
+	c := b.find(exchangeScope(dest), time.Now())
+	if c == nil || c.state != split {
+		return b.set(exchangeScope(dest), split, d)
+	}
+	c.until = time.Now().Add(max(d, time.Until(c.until)))
+	return c
+}
+
+// find returns the circuit of a scope, or nil.
+func (b *breaker) find(sc scope, now time.Time) *circuit {
+	if c := b.circuits[sc]; c != nil && now.Before(c.until) {
+		return c
+	}
+	return nil
+}
+
+// set gives a scope a new circuit that is forgotten after d. If there are too many, it forgets a random one, if possible not a split one.
+func (b *breaker) set(sc scope, s state, d time.Duration) *circuit {
+	for other, c := range b.circuits {
+		if len(b.circuits) < maxCircuits {
+			break
+		}
+		if c.state != split || len(b.circuits) > maxCircuits+1 {
+			delete(b.circuits, other)
+		}
+	}
+	b.circuits[sc] = &circuit{state: s, since: time.Now(), until: time.Now().Add(d)}
+	return b.circuits[sc]
+}
+
+func (b *breaker) signalChange() {
+	close(b.changed)
+	b.changed = make(chan struct{})
+}

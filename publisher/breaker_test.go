@@ -2,12 +2,10 @@ package publisher
 
 import (
 	"fmt"
-	"log/slog"
 	neturl "net/url"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -70,11 +68,9 @@ func TestStuckQueueWithoutASecondConnection(t *testing.T) {
 	events := newEvents("fine", 10)
 	events[0].Type = "stuck"
 	b.publishUntil(events, 1, "9 acked")
+	stacktest.Eventually(t, "the limit is logged", func() bool { return strings.Contains(b.logs.String(), "denies a second connection") })
 	wake()
 	b.publishUntil(events[:1], 0, "1 acked")
-	if !strings.Contains(b.logs.String(), "denies a second connection") {
-		t.Error(b.logs)
-	}
 }
 
 // publishUntil publishes the events, and repeats this for those that are Unsent or Unknown, as the relay does. It returns when
@@ -98,8 +94,7 @@ func (b *fixture) publishUntil(events []event.Event, from int, tallied string) {
 	})
 }
 
-// One event goes to a stuck queue, and because of another one RabbitMQ closes the channel before the confirm timeout. findFaultyEvent then
-// sends the event for the stuck queue first, and gets no confirm.
+// One event goes to a stuck queue, and RabbitMQ denies another one.
 func TestStuckQueueHidesNoGuiltyEvent(t *testing.T) {
 	t.Parallel()
 	b := startWithStuckQueue(t, amqp.QueueTypeClassic)
@@ -120,24 +115,80 @@ func TestStuckQueueThatFillsTheSocket(t *testing.T) {
 	b.publishUntil(events, many, "10 acked")
 }
 
-// All destinations that lead to a stuck queue are found at the same time. One after another, each would delay all events by the confirm
-// timeout.
+// A stuck queue costs one connection and a few channels, however many routing keys lead to it. After that, healthy events of the same
+// exchange are not repeated, even if each has a new routing key.
 func TestStuckQueueOfManyRoutingKeys(t *testing.T) {
 	t.Parallel()
-	b := startWithStuckQueue(t, amqp.QueueTypeQuorum)
-	events := newEvents("fine", maxIsolatedSessions+1)
-	for i := range maxIsolatedSessions {
-		events[i].Type = fmt.Sprint("stuck.", i)
+	url := stacktest.NewVhost(t)
+	b, wake := startWithStuckQueueAt(t, url, url, amqp.QueueTypeQuorum)
+	ch := openChannel(t, url)
+	declareQueue(t, ch, "healthy", "outbox", "healthy.#", nil)
+	declareQueue(t, ch, "neighbour", "outbox", "stuck.#", nil)
+	b.want(b.publish(newEvents("stuck", 1)...), "1 unknown")
+	const rounds, stuck, healthy = 10, 300, 50
+	for range rounds {
+		b.publishUntil(withOwnKeys(append(newEvents("stuck", stuck), newEvents("healthy", healthy)...)), stuck, "50 acked")
 	}
-	b.publishUntil(events, maxIsolatedSessions, "1 acked")
+	if n := queueLength(t, ch, "healthy"); n > (rounds+1)*healthy { // on a busy machine a healthy probe can be overdue
+		t.Errorf("%d messages for %d healthy events", n, rounds*healthy)
+	}
+	b.wantLogged("lost the connection", 1)
+	b.wantLogged("gives no confirms", 1)
+	wake()
+	b.publishUntil(withOwnKeys(newEvents("stuck", 1)), 0, "1 acked")
+	sessions := strings.Count(b.logs.String(), "connected")
+	if n := queueLength(t, ch, "neighbour"); n > sessions*maxProbes/probeShare {
+		t.Errorf("%d probes in %d sessions", n, sessions)
+	}
+}
+
+// Routing keys of one event type may lead to different queues, and many types to the same queue.
+func TestStuckQueueOfManyTypes(t *testing.T) {
+	t.Parallel()
+	b := startWithStuckQueue(t, amqp.QueueTypeQuorum)
+	const types = 50
+	events := newEvents("", 2*types)
+	for i := range types {
+		events[i].Type = fmt.Sprint("stuck.", i)
+		events[types+i].Type, events[types+i].RoutingKey = events[i].Type, ptr("fine")
+	}
+	b.publishUntil(events, types, "50 acked")
+	b.wantLogged("lost the connection", 1)
+}
+
+// An operator may discard an event that waits. So the publisher must not keep it in order to try the queue with it later.
+func TestOnlyClaimedEventsAreSent(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	b, wake := startWithStuckQueueAt(t, url, url, amqp.QueueTypeClassic)
+	b.breaker.suspect(nil, destination{"outbox", "stuck"}, errConfirmTimeout)
+	b.want(b.publish(newEvents("stuck", 100)...), "99 unsent, 1 unknown")
+	wake()
+	stacktest.Await(t, b.RetryRequests(), "the publisher asks for an event")
+	b.stop()
+	if n := queueLength(t, openChannel(t, url), "stuck"); n != 1 {
+		t.Errorf("%d events were sent", n)
+	}
+}
+
+func withOwnKeys(events []event.Event) []event.Event {
+	for i := range events {
+		events[i].RoutingKey = ptr(events[i].Type + "." + events[i].ID.String())
+	}
+	return events
+}
+
+func (b *fixture) wantLogged(text string, times int) {
+	b.tb.Helper()
+	if n := strings.Count(b.logs.String(), text); n != times {
+		b.tb.Errorf("%q was logged %d times, want %d", text, n, times)
+	}
 }
 
 func TestHeldDestinationsAreTriedInTurn(t *testing.T) {
 	t.Parallel()
 	b := startWithStuckQueue(t, amqp.QueueTypeClassic)
-	for _, key := range []string{"stuck", "fine"} {
-		b.breakers.openUnresponsive(destination{"outbox", key})
-	}
+	b.breaker.suspect(nil, destination{"outbox", "stuck"}, errConfirmTimeout)
 	const many = 100
 	b.publishUntil(append(newEvents("stuck", many), newEvents("fine", 1)...), many, "1 acked")
 }
@@ -148,70 +199,114 @@ func TestHeldDestinationWhoseExchangeIsDeleted(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
 	b, ch := start(t, options(url)), openChannel(t, url)
-	b.breakers.openUnresponsive(destination{"outbox", "a"})
+	b.breaker.suspect(nil, destination{"outbox", "a"}, errConfirmTimeout)
 	if err := ch.ExchangeDelete("outbox", false, false); err != nil {
 		t.Fatal(err)
 	}
 	b.publishUntil(newEvents("a", 1), 0, "1 returned")
 }
 
-// Many routing keys may lead to a queue that rejects messages, with an event or two for each. When the queue accepts one event, the
-// publisher asks for one waiting event of each other routing key, and for more and more events of the same one.
-func TestOneThatIsTakenLetsOthersFollow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		br, m := newBreakers(slog.New(slog.DiscardHandler)), newMessageBuilder("outbox", func(e *event.Event) (string, error) { return e.Type, nil })
-		events := []event.Event{newEvents("a", 1)[0], newEvents("b", 1)[0], newEvents("c", 1)[0]}
-		answer := func(e event.Event, verdict event.Verdict) (called string) {
-			br.recordOutcomes(m, []event.Event{e}, []event.Outcome{{Verdict: verdict}})
-			for len(br.retryRequests) > 0 {
-				w := <-br.retryRequests
-				_, key, _ := strings.Cut(w.Destination, "/")
-				called += fmt.Sprint(key, w.Limit, " ")
+// Denied events close the main channel at most once, and only if their exchange has worked before. After that nothing is repeated.
+func TestTrickleOfDeniedEvents(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		spoil  func(*event.Event)
+		losses int
+	}{
+		"mistyped exchange":      {func(e *event.Event) { e.Exchange = ptr("typo") }, 0},
+		"each a new wrong name":  {func(e *event.Event) { e.Exchange = ptr(e.ID.String()) }, 0},
+		"internal exchange":      {func(e *event.Event) { e.Exchange = ptr("amq.rabbitmq.trace") }, 0},
+		"deleted exchange":       {func(e *event.Event) { e.Exchange = ptr("deleted") }, 1},
+		"forbidden routing keys": {func(e *event.Event) { e.RoutingKey = ptr("b." + e.ID.String()) }, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := stacktest.NewVhost(t)
+			b, ch := start(t, options(url)), openChannel(t, url)
+			declareQueue(t, ch, "all", "outbox", "#", nil)
+			if name == "forbidden routing keys" {
+				stacktest.Rabbitmqctl(t, "set_topic_permissions", "-p", b.vhost, "guest", "outbox", "^a", ".*")
 			}
-			return called
-		}
-		for _, e := range events {
-			if called := answer(e, event.Nacked); called != "" {
-				t.Errorf("a rejected event makes %s due", called)
+			if err := ch.ExchangeDeclare("deleted", "topic", false, false, false, false, nil); err != nil {
+				t.Fatal(err)
 			}
-		}
-		time.Sleep(time.Second)
-		if called := answer(events[0], event.Acked); called != "b1 c1 a2 " && called != "c1 b1 a2 " {
-			t.Errorf("the first accepted event makes %s due", called)
-		}
-		if called := answer(events[0], event.Acked); called != "a4 " {
-			t.Errorf("the second makes %s due", called)
-		}
-		time.Sleep(minAcceptingTime)
-		br.removeUnneeded()
-		if w := <-br.retryRequests; w.Limit != 0 || len(br.open) != 2 {
-			t.Errorf("in the end %+v is due, and %d breakers are open", w, len(br.open))
-		}
-		time.Sleep(unusedTimeout)
-		if br.removeUnneeded(); len(br.open) != 0 {
-			t.Errorf("%d breakers are open although no event comes", len(br.open))
-		}
-	})
+			first := newEvents("a", 2)
+			first[0].Exchange = ptr("deleted")
+			b.want(b.publish(first[0]), "1 returned")
+			if err := ch.ExchangeDelete("deleted", false, false); err != nil {
+				t.Fatal(err)
+			}
+			test.spoil(&first[1])
+			b.publishUntil(first[1:], 0, "1 refused")
+			for range 30 {
+				events := newEvents("a", 21)
+				test.spoil(&events[10])
+				b.publishUntil(events, 0, "20 acked, 1 refused")
+			}
+			if n := queueLength(t, ch, "all"); n > 600+test.losses { // on a busy machine the healthy probe can be overdue
+				t.Errorf("%d messages for 600 events", n)
+			}
+			b.wantLogged("lost the connection", test.losses)
+		})
+	}
 }
 
-// If another relay has sent the events of an unresponsive destination, the breaker stays open. A later event must not wait for long because
-// the breaker has been open for long.
-func TestHoldIsNoLongerThanItsEventsHaveWaited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		br, e, d := newBreakers(slog.New(slog.DiscardHandler)), &newEvents("a", 1)[0], destination{"outbox", "a"}
-		br.openUnresponsive(d)
-		waited := time.Duration(0)
-		for range 12 {
-			wait, held := br.mustWait(e, d)
-			if want := max(waited/2, time.Second); !held || wait.RetryAfter != want {
-				t.Errorf("after %s it has to wait for %s, want %s", waited, wait.RetryAfter, want)
-			}
-			time.Sleep(wait.RetryAfter)
-			waited += wait.RetryAfter
+// Each denial costs a channel, so most events of a crowd have to wait. That does not keep other types from using a new exchange.
+func TestThousandsOfWrongExchanges(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	b, ch := start(t, options(url)), openChannel(t, url)
+	declareQueue(t, ch, "all", "amq.topic", "#", nil)
+	const wrong = 5000
+	events := append(newEvents("wrong", wrong), newEvents("healthy", 100)...)
+	for i := range events {
+		if events[i].Exchange = ptr("amq.topic"); i < wrong {
+			events[i].Exchange = ptr(fmt.Sprint("wrong-", i))
 		}
-		time.Sleep(time.Hour)
-		if wait, _ := br.mustWait(e, d); wait.RetryAfter != time.Second {
-			t.Errorf("after an hour without events one has to wait for %s", wait.RetryAfter)
+	}
+	outcomes := b.publish(events...)
+	b.want(outcomes[wrong:], "100 acked")
+	channels := 0
+	for _, o := range outcomes[:wrong] {
+		if o.Verdict == event.ClosedChannel {
+			channels++
+		} else if o.Verdict != event.Unsent || o.Destination == "" {
+			t.Fatal(o)
 		}
+	}
+	if channels < maxDenials || channels > wrong/5 {
+		t.Errorf("%d channels were closed", channels)
+	}
+	if r := stacktest.Await(t, b.RetryRequests(), "the next events are requested"); r.Limit != maxDenials {
+		t.Error(r)
+	}
+	b.wantLogged("lost the connection", 0)
+}
+
+// If RabbitMQ closes the whole connection because of an event, only that event pays. Here its headers exceed the frame size.
+func TestEventThatClosesTheConnection(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	b, ch := start(t, options(url)), openChannel(t, url)
+	declareQueue(t, ch, "all", "outbox", "#", nil)
+	events := newEvents("a", 10)
+	events[5].Headers = []byte(`{"a":"` + strings.Repeat("x", 140_000) + `"}`)
+	var outcomes []event.Outcome
+	stacktest.Eventually(t, "the event is found", func() bool {
+		b.publishMu.Lock()
+		s := b.session.Load()
+		if s != nil && s.frameMax != 0 {
+			s.frameMax = 0 // so that the publisher does not notice the size
+		}
+		b.publishMu.Unlock()
+		if s == nil || s.isLost() {
+			return false
+		}
+		outcomes = b.publish(events...)
+		return outcomes[5].Verdict > event.Unknown
 	})
+	b.want(outcomes, "9 acked, 1 impossible")
+	if outcomes[5].Code != amqp.FrameError {
+		t.Error(outcomes[5])
+	}
 }

@@ -70,7 +70,7 @@ func (s *session) checkWritePermission(exchange string) error {
 		}
 		return ch.TxRollback()
 	})
-	if e, ok := errors.AsType[*amqp.Error](err); ok && isTopicDenied(e) {
+	if isTopicDenied(err) {
 		return nil // the user may publish with other routing keys
 	}
 	return err

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // explainedError adds an explanation for the user to an error: what the error means, and how to solve the problem.
@@ -116,13 +118,38 @@ func isOnlyChannelClosed(err error) bool {
 	return ok && e.Recover && isCausedByEvent(err)
 }
 
-// isTooLarge reports whether RabbitMQ denied a message because it is larger than the setting max_message_size.
-func isTooLarge(e *amqp.Error) bool {
-	return e.Code == amqp.PreconditionFailed && strings.Contains(e.Reason, "message size")
-}
-
 // isTopicDenied reports whether RabbitMQ denied a message because the user has no permission for its routing key. In this case the user
 // may publish to the exchange with other routing keys (https://www.rabbitmq.com/docs/access-control#topic-authorisation).
-func isTopicDenied(e *amqp.Error) bool {
-	return e.Code == amqp.AccessRefused && strings.Contains(e.Reason, "access to topic")
+func isTopicDenied(err error) bool {
+	e, ok := errors.AsType[*amqp.Error](err)
+	return ok && e.Code == amqp.AccessRefused && strings.Contains(e.Reason, "access to topic")
+}
+
+// isExchangeDenied reports whether RabbitMQ denied a message because its exchange is missing or forbidden.
+func isExchangeDenied(err error) bool {
+	e, ok := errors.AsType[*amqp.Error](err)
+	return ok && (e.Code == amqp.NotFound || e.Code == amqp.AccessRefused) && !isTopicDenied(err)
+}
+
+func isConfirmTimeout(err error) bool { return errors.Is(err, errConfirmTimeout) }
+
+// deniedOutcome returns the outcome of an event because of which RabbitMQ closed a channel or a connection. cause is RabbitMQ's error.
+func deniedOutcome(e *event.Event, dest destination, vhost string, cause error) event.Outcome {
+	amqpErr, _ := errors.AsType[*amqp.Error](cause)
+	verdict, why, where := event.ClosedChannel, "RabbitMQ does not allow it for ", dest.String()
+	if isExchangeDenied(cause) {
+		where = fmt.Sprintf("exchange %q", dest.exchange) // events with other routing keys get the same outcome
+	}
+	switch amqpErr.Code {
+	case amqp.NotFound:
+		why = "there is no such exchange: "
+	case amqp.AccessRefused:
+		why = "no permission to publish to "
+	case amqp.PreconditionFailed, amqp.FrameError, amqp.SyntaxError, amqp.UnexpectedFrame:
+		verdict, why = event.Unsendable, "RabbitMQ can't accept it for "
+		if strings.Contains(amqpErr.Reason, "message size") {
+			why = fmt.Sprintf("its payload has %d bytes, which is more than RabbitMQ's setting max_message_size allows; for ", len(e.Payload))
+		}
+	}
+	return event.Outcome{Verdict: verdict, Code: amqpErr.Code, Reason: fmt.Sprintf("%s%s in vhost %q (%s)", why, where, vhost, errorText(cause))}
 }

@@ -2,7 +2,6 @@ package publisher
 
 import (
 	"fmt"
-	"net/url"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -27,11 +26,6 @@ const (
 
 // destination is an exchange with a routing key.
 type destination struct{ exchange, routingKey string }
-
-// id returns the value of the column waits_on in events that wait for d, such as outbox/order.created.
-func (d destination) id() string {
-	return url.PathEscape(d.exchange) + "/" + url.PathEscape(d.routingKey)
-}
 
 func (d destination) String() string {
 	if d.exchange == "" {

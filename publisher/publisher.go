@@ -7,17 +7,17 @@
 //   - Returned, ClosedChannel and Unsendable mean that the event or its destination is the cause of the failure. A lost connection, an
 //     alarm, a missing configured exchange or a slow RabbitMQ leads to Unsent or Unknown, and a queue that rejects messages leads to
 //     Nacked.
-//   - Run keeps one connection for Publish, and reconnects after failures. If RabbitMQ closes the channel because of an event, events
-//     without a confirm are sent again one by one, to find that event. So a message may be sent twice, with the same id.
+//   - Run keeps one connection for Publish, and reconnects after failures. One call of Publish sends each event at most once.
 //   - Publish never waits for a confirm. While RabbitMQ blocks publishers (connection.blocked), Publish sends nothing.
-//   - If a queue gives no confirms or rejects messages, only the events for this queue wait.
+//   - If an exchange or a queue is missing, forbidden, full or silent, a circuit breaker keeps it from delaying other events. The caller has
+//     to follow Outcome.RetryAfter and RetryRequests, and to set Event.WaitedFor and Event.Nacked.
 //
-// Messages keep the order of the events only within one call of Publish, and only if there is no failure. About 1 MiB, or one larger
-// message, is buffered in memory before it is written to the connection.
+// Messages keep the order of the events only within one call of Publish, and only if there is no failure and their exchange is known to
+// work. About 1 MiB, or one larger message, is buffered in memory before it is written to the connection.
 //
-// A session is a connection with one channel. Publish sends events on the main session, which is usually the only one. More sessions are
-// open while an old one waits for its last confirms, and while events are sent on separate sessions to find out which event or queue causes
-// a failure. Besides the goroutine that calls Run, there are four for each session, and one that tests destinations that give no confirms.
+// A session is a connection with its channels. Publish sends events on the main session, which is usually the only one. More sessions are
+// open while an old one waits for its last confirms, and to find an event because of which RabbitMQ closes connections. Besides the
+// goroutine that calls Run, there are four for each session, and one for each probe.
 package publisher
 
 import (
@@ -28,6 +28,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
@@ -61,22 +63,22 @@ type Options struct {
 	Logger         *slog.Logger
 }
 
-// Publisher publishes events to RabbitMQ. Use New to create one. Only one goroutine at a time may call Run. Any goroutine may call the
+// Publisher publishes events to RabbitMQ. Use New to create one. Run may be called only once. Any goroutine may call the
 // other methods.
 type Publisher struct {
 	opts       Options
 	routingKey routingKeyFunc
 	builder    *messageBuilder // converts events to messages; hold publishMu while you call its method build
-	breakers   *breakers
+	breaker    *breaker
 
-	session        atomic.Pointer[session] // the main session, on which Publish sends events; nil if there is no connection
-	nextEndpoint   atomic.Int64            // index of the URL to try first: the one that worked last, or the next one after a failure
-	exchangeDenied atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
-	queueRejected  chan struct{}           // receives a value when a queue has rejected an event on the main session
-	goroutines     sync.WaitGroup          // all goroutines that Run has started
-	publishMu      sync.Mutex              // held while Publish sends events, because the builder can build only one message at a time
+	session          atomic.Pointer[session] // the main session, on which Publish sends events; nil if there is no connection
+	nextEndpoint     atomic.Int64            // index of the URL to try first: the one that worked last, or the next one after a failure
+	exchangeDenied   atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
+	newSessionNeeded chan struct{}           // receives a value when the main session should be replaced
+	goroutines       sync.WaitGroup          // all goroutines that Run waits for
+	publishMu        sync.Mutex              // held while Publish sends events, because the builder can build only one message at a time
+	isStopped        bool                    // whether Run is ending, so that no probe may be started; guarded by publishMu
 
-	findFaultyEventMu  sync.Mutex // held by findFaultyEvent, so that it opens only one additional connection at a time
 	connectionLimitLog throttle.Throttle
 
 	mu    sync.Mutex
@@ -103,8 +105,8 @@ type Await = func(ctx context.Context) []event.Outcome
 // New returns a Publisher that is not connected yet. It returns an error if a URL, a file for TLS or the routing key template is wrong.
 func New(o Options) (*Publisher, error) {
 	p := &Publisher{
-		opts: o, state: State{Reason: "not connected yet"}, ready: make(chan struct{}), breakers: newBreakers(o.Logger),
-		queueRejected: make(chan struct{}, 1),
+		opts: o, state: State{Reason: "not connected yet"}, ready: make(chan struct{}), breaker: newBreaker(o.Exchange, o.Logger),
+		newSessionNeeded: make(chan struct{}, 1),
 	}
 	endpoints, err := o.readEndpoints()
 	for i, ep := range endpoints {
@@ -158,7 +160,8 @@ func (p *Publisher) Destination(e *event.Event) (exchange, routingKey string) {
 }
 
 // Publish sends events without waiting for their confirms. When ctx is done, the connection is lost, or RabbitMQ blocks publishers, Publish
-// stops, and the remaining events have the outcome Unsent. Do not change the events until Await has returned.
+// stops, and the remaining events have the outcome Unsent. Events that have to wait for a probe are sent by Await. Do not change the
+// events until Await has returned.
 func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
 	p.publishMu.Lock()
 	defer p.publishMu.Unlock()
@@ -168,34 +171,37 @@ func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
 		return func(context.Context) []event.Outcome { return outcomes }
 	}
 	s.batches.Add(1)
-	b := newBatch(s, p.builder, p.breakers, events)
-	b.send(ctx, int64(p.opts.MaxInFlight)-s.inFlight.Load())
-	s.inFlight.Add(b.sentCount)
-	return func(ctx context.Context) []event.Outcome { return p.await(ctx, b) }
+	b := &batch{
+		Publisher: p, session: s, events: events,
+		outcomes: make([]event.Outcome, len(events)), confirms: make([]*amqp.DeferredConfirmation, len(events)),
+	}
+	b.send(ctx)
+	return func(awaitCtx context.Context) []event.Outcome {
+		defer s.batches.Done()
+		if len(b.postponed) > 0 {
+			b.sendPostponed(ctx, awaitCtx)
+		}
+		return p.await(awaitCtx, b)
+	}
 }
 
-// await waits for the outcomes of a batch, and returns them. If RabbitMQ does not confirm all events, await finds out which event or
-// destination is the cause.
+// await waits for the outcomes of a batch, tells the breaker, and returns them.
 func (p *Publisher) await(ctx context.Context, b *batch) []event.Outcome {
 	unconfirmed, cause := b.collectConfirms(ctx, p.opts.ConfirmTimeout)
-	b.session.batches.Done()
-	switch {
-	case len(unconfirmed) == 0:
-	case isCausedByEvent(cause):
-		p.findFaultyEvent(ctx, b, unconfirmed)
-	case errors.Is(cause, errConfirmTimeout):
-		p.findUnresponsiveDestinations(ctx, b, unconfirmed)
-	default:
-		for _, i := range unconfirmed {
-			b.outcomes[i] = unknownOutcome(cause)
+	for _, i := range unconfirmed {
+		b.outcomes[i] = unknownOutcome(cause)
+		p.breaker.suspect(&b.events[i], p.builder.destinationOf(&b.events[i]), cause)
+	}
+	for i, result := range b.probes {
+		select {
+		case b.outcomes[i] = <-result:
+		case <-ctx.Done():
+			b.outcomes[i] = unknownOutcome(errStopping)
 		}
 	}
 	p.acceptDelayedMessages(b)
-	if p.breakers.recordOutcomes(b.builder, b.events, b.outcomes) && b.session == p.session.Load() {
-		select {
-		case p.queueRejected <- struct{}{}:
-		default:
-		}
+	if p.breaker.recordOutcomes(p.builder, b.events, b.outcomes) {
+		p.requestNewSession(b.session)
 	}
 	return b.outcomes
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// publishAll publishes the events, and repeats this for Unsent ones. There are some if RabbitMQ closes the channel while events are sent.
+// publishAll publishes the events, and repeats this for Unsent and Unknown ones, as the relay does.
 func (b *fixture) publishAll(events []event.Event) []event.Outcome {
 	b.tb.Helper()
 	outcomes := make([]event.Outcome, len(events))
@@ -31,7 +31,7 @@ func (b *fixture) publishAll(events []event.Event) []event.Outcome {
 		var left []int
 		for i, o := range b.publish(part...) {
 			outcomes[open[i]] = o
-			if o.Verdict == event.Unsent {
+			if o.Verdict <= event.Unknown {
 				left = append(left, open[i])
 			}
 		}
@@ -55,7 +55,7 @@ func TestOnlyTheGuiltyPays(t *testing.T) {
 	}{
 		"missing exchange": {
 			func(e *event.Event) { e.Exchange = ptr("nowhere") }, event.ClosedChannel,
-			`there is no such exchange: exchange "nowhere" with routing key "a" in vhost "` + b.vhost + `" (404 NOT_FOUND`,
+			`there is no such exchange: exchange "nowhere" in vhost "` + b.vhost + `" (404 NOT_FOUND`,
 		},
 		"internal exchange": {
 			func(e *event.Event) { e.Exchange = ptr("secret") }, event.ClosedChannel, `no permission to publish to exchange "secret"`,
@@ -185,7 +185,7 @@ func TestConfiguredExchangeDeletedHeals(t *testing.T) {
 			t.Fatal(o)
 		}
 	}
-	b.await(b.Ready(), "ready again")
+	stacktest.Eventually(t, "connected again", func() bool { return strings.Count(b.logs.String(), "connected to RabbitMQ") == 2 })
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	b.want(b.publishAll(newEvents("a", 100)), "100 acked")
 }

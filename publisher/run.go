@@ -36,8 +36,12 @@ var errExchangeDenied = errors.New("RabbitMQ denies the configured exchange")
 // Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection and returns nil. Before you cancel ctx, wait for the
 // outcomes of all events, because confirms that arrive later are lost.
 func (p *Publisher) Run(ctx context.Context) error {
-	p.goroutines.Go(func() { p.testUnresponsive(ctx) })
-	defer p.goroutines.Wait()
+	defer func() {
+		p.publishMu.Lock()
+		p.isStopped = true
+		p.publishMu.Unlock()
+		p.goroutines.Wait()
+	}()
 	backOff := newBackOff(minReconnectDelay, maxDeniedReconnectDelay)
 	var outage throttle.Throttle
 	for ctx.Err() == nil {
@@ -153,11 +157,12 @@ func (p *Publisher) runSession(ctx context.Context, s *session) error {
 	return s.lossCause
 }
 
-// awaitLoss waits until the main session is lost or ctx is done, and returns the last main session. While a queue rejects messages,
-// awaitLoss replaces the session from time to time, because the queue may accept messages from a new session.
+// awaitLoss waits until the main session is lost or ctx is done, and returns the last main session. Meanwhile it runs the ticks of the
+// breaker, and replaces the session on request, at growing intervals.
 func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 	var replaceTimer <-chan time.Time // receives a value when the session has to be replaced; nil if no replacement is planned
 	backOff, replacedAt := newBackOff(minReplaceDelay, maxReplaceDelay), time.Now()
+	ticks := time.Tick(tickInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -165,7 +170,9 @@ func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 			return s
 		case <-s.lost:
 			return s
-		case <-p.queueRejected:
+		case now := <-ticks:
+			p.breaker.tick(now)
+		case <-p.newSessionNeeded:
 			if replaceTimer != nil {
 				continue
 			}
@@ -176,6 +183,16 @@ func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 		case <-replaceTimer:
 			replaceTimer = nil
 			s, replacedAt = p.replaceSession(ctx, s), time.Now()
+		}
+	}
+}
+
+// requestNewSession asks Run to replace s, if that is still the main session, because a queue rejects its messages or gives no confirms.
+func (p *Publisher) requestNewSession(s *session) {
+	if s == p.session.Load() {
+		select {
+		case p.newSessionNeeded <- struct{}{}:
+		default:
 		}
 	}
 }
@@ -192,13 +209,14 @@ func (p *Publisher) replaceSession(ctx context.Context, old *session) *session {
 	s, err := p.connect(ctx)
 	if err != nil {
 		if isConnectionLimit(err) { // RabbitMQ allows no second connection, so end the old one first; Run then opens a new one
-			// Do not wrap err, because after an error of RabbitMQ the publisher would search for a faulty event.
-			old.markLost(errors.New("closed in order to reconnect, because a queue rejects messages and RabbitMQ allows no second connection: " +
-				err.Error()))
+			if p.connectionLimitLog.Allow() {
+				p.opts.Logger.Warn("RabbitMQ denies a second connection: raise the connection limit of the user or vhost", "error", err)
+			}
+			old.markLost(errors.New("closed in order to reconnect, because a queue does not accept messages"))
 		}
 		return old
 	}
-	p.opts.Logger.Debug("reconnected because a queue rejects messages", "url", s.endpoint.redacted)
+	p.opts.Logger.Debug("reconnected because a queue does not accept messages", "url", s.endpoint.redacted)
 	p.publishMu.Lock() // so that no Publish uses the old session any more
 	p.setSession(s, State{Connected: true})
 	p.publishMu.Unlock()

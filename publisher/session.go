@@ -18,17 +18,19 @@ const handshakeTimeout = 10 * time.Second
 
 var errStopping = errors.New("the relay is stopping")
 
-// session is one connection with one channel in confirm mode. If the connection or the channel is closed, the session is lost, and a new
-// session is opened instead. So confirms and returns of two connections can't be mixed up.
+// session is one connection with its main channel, and channels for probes. If the connection or the main channel is closed, the session
+// is lost, and a new one is opened instead. So confirms and returns of two connections can't be mixed up.
 //
 // A session has two goroutines. One runs watch, and one sends the socket's write buffer. close waits for both. The AMQP client has two
 // more, which end when the socket is closed.
 type session struct {
 	endpoint endpoint
 	conn     *amqp.Connection
-	ch       *amqp.Channel
+	ch       *channel // the main channel
 	socket   *socket
 	frameMax int // maximum size of an AMQP frame in bytes, as negotiated with RabbitMQ
+
+	probeChannels chan *channel // open channels that no probe uses now
 
 	inFlight atomic.Int64   // number of events that were sent and have no outcome yet
 	batches  sync.WaitGroup // the calls of Publish that have sent events on this session, until all confirms are collected
@@ -43,8 +45,7 @@ type session struct {
 	openedAt     time.Time
 	blockedSince time.Time         // when RabbitMQ began to block publishers; only valid while blocked is true
 	blockedFor   time.Duration     // total time for which RabbitMQ blocked publishers earlier, before the current block
-	returns      chan amqp.Return  // receives the messages that RabbitMQ returns because no queue is bound
-	returnCounts map[uuid.UUID]int // number of messages taken from returns for each event id, without those that takeReturn has reported
+	returnCounts map[uuid.UUID]int // number of messages taken from ch.returns for each event id, without those that takeReturn has reported
 }
 
 // sessionOptions are the options of one session.
@@ -67,7 +68,7 @@ func (o *Options) dialSession(ctx context.Context, ep endpoint, opts sessionOpti
 	defer cancel()
 
 	s := &session{
-		endpoint: ep, openedAt: time.Now(), returns: make(chan amqp.Return, opts.maxInFlight), returnCounts: map[uuid.UUID]int{},
+		endpoint: ep, openedAt: time.Now(), probeChannels: make(chan *channel, maxProbes), returnCounts: map[uuid.UUID]int{},
 		lost: make(chan struct{}), watchEnded: make(chan struct{}),
 	}
 	// The AMQP handshake ignores ctx, so the socket is closed when ctx is done. keepOpen prevents this. It returns false if the socket was
@@ -124,10 +125,8 @@ func (s *session) openChannel(opts sessionOptions) (err error) {
 	connClosed := s.conn.NotifyClose(make(chan *amqp.Error, 1))
 	blockings := s.conn.NotifyBlocked(make(chan amqp.Blocking, 16))
 	var channelClosed chan *amqp.Error
-	if s.ch, err = s.conn.Channel(); err == nil {
-		channelClosed = s.ch.NotifyClose(make(chan *amqp.Error, 1))
-		s.ch.NotifyReturn(s.returns)
-		err = s.ch.Confirm(false)
+	if s.ch, err = s.newChannel(opts.maxInFlight); err == nil {
+		channelClosed = s.ch.closed
 	}
 	go s.watch(connClosed, channelClosed, blockings, opts.onBlocked)
 	if err != nil {
@@ -137,6 +136,36 @@ func (s *session) openChannel(opts sessionOptions) (err error) {
 		return opts.prepare(s)
 	}
 	return nil
+}
+
+// channel is an AMQP channel in confirm mode.
+type channel struct {
+	*amqp.Channel
+	closed  chan *amqp.Error
+	returns chan amqp.Return // receives the messages that RabbitMQ returns because no queue is bound
+}
+
+func (s *session) newChannel(maxInFlight int) (*channel, error) {
+	ch, err := s.conn.Channel()
+	if err != nil {
+		return nil, err
+	}
+	return &channel{ch, ch.NotifyClose(make(chan *amqp.Error, 1)), ch.NotifyReturn(make(chan amqp.Return, maxInFlight))}, ch.Confirm(false)
+}
+
+// takeProbeChannel returns an unused channel, or opens one. Send it to probeChannels after the confirm.
+func (s *session) takeProbeChannel() (*channel, error) {
+	select {
+	case ch := <-s.probeChannels:
+		return ch, nil
+	default:
+	}
+	defer time.AfterFunc(max(s.socket.writeTimeout, handshakeTimeout), func() {
+		if !s.blocked.Load() {
+			s.abort(errConfirmTimeout)
+		}
+	}).Stop()
+	return s.newChannel(1)
 }
 
 // watch waits until the connection or the channel is closed, and then marks the session as lost. Meanwhile it records when RabbitMQ blocks
@@ -182,6 +211,15 @@ func (s *session) markLost(cause error) {
 		s.lossCause = cause
 		close(s.lost)
 	})
+}
+
+func (s *session) isLost() bool {
+	select {
+	case <-s.lost:
+		return true
+	default:
+		return false
+	}
 }
 
 // abort marks the session as lost, and closes the connection without waiting for RabbitMQ, which may not answer.
@@ -234,8 +272,8 @@ func (s *session) unblockedTime() time.Duration {
 func (s *session) takeReturn(id uuid.UUID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.returns) > 0 { // never blocks, because only this function receives
-		returned, _ := uuid.Parse((<-s.returns).MessageId) // no error, because the relay's messages have a UUID
+	for len(s.ch.returns) > 0 { // never blocks, because only this function receives
+		returned, _ := uuid.Parse((<-s.ch.returns).MessageId) // no error, because the relay's messages have a UUID
 		s.returnCounts[returned]++
 	}
 	if s.returnCounts[id] == 0 {

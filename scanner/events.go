@@ -52,7 +52,7 @@ func readClaim(rows pgx.Rows, summary columns) (result claimResult, err error) {
 		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "nacked": &e.Nacked, "was_held": &e.Held, "ordering_key": &e.OrderingKey,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &e.Payload,
-		"oversize": &e.Oversize,
+		"oversize": &e.Oversize, "waited_for": &e.WaitedFor,
 	}.targets(rows)
 	blank := event.Event{ClaimedAt: time.Now(), ContentType: defaultContentType(rows)}
 	for more := true; more; more = rows.Next() {

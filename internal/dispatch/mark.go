@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -63,7 +64,8 @@ func (r *Relay) markBatches(ctx context.Context, batches []*batch, markRetry *op
 		for i := range b.claim.Events {
 			s := r.opts.Policy.mark(b.claim.ID, &b.claim.Events[i], b.outcomes[i])
 			s.PollReason = string(b.reason)
-			retryNeeded = retryNeeded || s.Status == event.Failed || s.Status == event.Pending
+			// An event that waits long for its destination needs no poll now, because a scan comes before it is due.
+			retryNeeded = retryNeeded || s.Status == event.Failed || s.Status == event.Pending && s.Delay <= r.ScanInterval()
 			marks = append(marks, s)
 		}
 	}
@@ -147,7 +149,11 @@ func (r *Relay) recordMarked(batches []*batch, marks []event.Mark, lost int) {
 
 // logFailure logs an event that RabbitMQ did not accept. more contains further log keys and values.
 func (r *Relay) logFailure(level slog.Level, message string, e *event.Event, b *batch, o event.Outcome, more ...any) {
-	r.eventLog.CountEvents(level, message, o.Reason, 1, append([]any{
+	cause := o.Reason
+	if o.Verdict == event.ClosedChannel { // the reason names the exchange, and there may be thousands of wrong names
+		cause = strconv.Itoa(o.Code)
+	}
+	r.eventLog.CountEvents(level, message, cause, 1, append([]any{
 		"event_id", e.ID, "event_type", e.Type, "aggregate_id", e.AggregateID, "attempt", e.Attempt,
 		"wake", b.reason, "lag", e.LagAt(b.confirmedAt).Round(time.Microsecond), "claim_id", b.claim.ID,
 		"outcome", o.Verdict.String(), "error", o.Reason,

@@ -47,7 +47,7 @@ func (p Policy) mark(claimID uuid.UUID, e *event.Event, o event.Outcome) event.M
 	case event.Acked:
 		s.Status = event.Published
 	case event.Unsent, event.Unknown, event.Nacked:
-		s.Status, s.IgnoreAttempt, s.Delay = event.Pending, true, min(o.RetryAfter, p.BackoffMax)
+		s.Status, s.IgnoreAttempt, s.Delay = event.Pending, true, o.RetryAfter
 		s.Destination = o.Destination
 	case event.Unsendable:
 		s.Status = event.Dead

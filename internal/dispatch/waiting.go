@@ -14,8 +14,7 @@ const (
 	retryWaitingTimeout = 15 * time.Second
 )
 
-// retryWaiting makes events due as soon as their destination accepts messages again, even if the delay before their retry is not over. A
-// destination is an exchange and a routing key. retryWaiting returns when ctx is done.
+// retryWaiting makes events due that wait for a destination, whenever the publisher asks for them. It returns when ctx is done.
 func (r *Relay) retryWaiting(ctx context.Context) {
 	for {
 		select {

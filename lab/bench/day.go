@@ -91,6 +91,7 @@ func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayR
 		b.report.add(d.name+", own events written, against planned", "/s", written, float64(d.load.rate), atLeast(0.95))
 		b.report.add(d.name+", own events behind at the end", "events", float64(r.load.behind), 0, noGoal)
 	}
+	b.report.add(d.name+", copies of events", "messages", float64(r.copies), 0, noGoal)
 	name := fmt.Sprintf("%s, all events missing %s after the end", d.name, catchUpTimeout)
 	b.report.add(name, "events", float64(r.live.missing+r.load.missing), 0, atMost(0))
 	return nil
@@ -103,7 +104,10 @@ func (r *report) addLatency(name string, lags, against []float64, goals latencyG
 }
 
 // dayResult is the result of live events and of a disturbance's own events.
-type dayResult struct{ live, load streamResult }
+type dayResult struct {
+	live, load streamResult
+	copies     int64 // messages that repeated an event of either kind
+}
 
 // measureDay measures live events beside a disturbance, in a new sandbox.
 func (b *bench) measureDay(ctx context.Context, d disturbance, length time.Duration) (r dayResult, err error) {
@@ -162,7 +166,7 @@ func (sb *sandbox) consumeLoad(capacity int) (*consumer, error) {
 	}
 	queue := sb.name + "_load"
 	_, err = ch.QueueDeclare(queue, true, true, false, false, nil)
-	err = errors.Join(err, ch.QueueBind(queue, loadType, sb.name, false, nil),
+	err = errors.Join(err, ch.QueueBind(queue, loadType+".#", sb.name, false, nil),
 		ch.QueueBind(sb.name, liveType, sb.name, false, nil), ch.QueueUnbind(sb.name, "#", sb.name, nil), ch.Close())
 	if err != nil {
 		return nil, fmt.Errorf("declaring queue %s: %w", queue, err)
@@ -197,7 +201,8 @@ func (f *flow) measureStreams(ctx context.Context, load stream, loadConsumer *co
 	loadConsumer.stop()
 	ended := now()
 	return dayResult{
-		live: summarizeStream(liveInserts, f.consumer.at, written, ended),
-		load: summarizeStream(loadInserts, loadConsumer.at, written, ended),
+		live:   summarizeStream(liveInserts, f.consumer.at, written, ended),
+		load:   summarizeStream(loadInserts, loadConsumer.at, written, ended),
+		copies: f.consumer.duplicates.Load() + loadConsumer.duplicates.Load(),
 	}, nil
 }

@@ -53,6 +53,14 @@ var disturbances = []disturbance{
 		name: "transactions", run: (*sandbox).overlapTransactions, load: stream{rate: 3000, writers: 32},
 		control: latencyGoals{p99: atMost(3)},
 	},
+	{name: "mistyped-exchange", run: writeToExchange(5, "'typo'"), undisturbed: unaffected},
+	{name: "forbidden-exchange", run: writeToExchange(5, "'amq.rabbitmq.trace'"), undisturbed: unaffected},
+	{name: "wrong-exchanges", run: writeToExchange(100, "'typo-' || random()"), undisturbed: unaffected},
+	{
+		name: "full-queue", prepare: (*sandbox).declareFullQueue, load: stream{rate: 500, writers: 10, ownRoutingKeys: true},
+		undisturbed: unaffected, control: unaffected,
+	},
+	{name: "full-queue-backlog", prepare: (*sandbox).fillForFullQueue, undisturbed: unaffected},
 }
 
 // holdSnapshot keeps a snapshot open, as pg_dump does.

@@ -22,6 +22,8 @@ type stream struct {
 	writers int
 	keys    int // number of ordering keys, beginning with "key 0"; 0 means that events have none
 	burst   int // events in each transaction; 0 means 1
+
+	ownRoutingKeys bool // whether each event has a routing key of its own, which begins with its type
 }
 
 func (s stream) events(length time.Duration) int { return int(float64(s.rate) * length.Seconds()) }
@@ -60,8 +62,9 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 				}
 				batch := &pgx.Batch{}
 				for n := first; n < min(first+burst, len(inserted)); n++ {
-					batch.Queue(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
-						values ('order', 'order-42', $1, $2, $3)`, eventType, sizedPayload(n, streamPayloadSize), s.orderingKey(n))
+					batch.Queue(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, routing_key)
+						values ('order', 'order-42', $1, $2, $3, $4)`,
+						eventType, sizedPayload(n, streamPayloadSize), s.orderingKey(n), s.routingKey(eventType, n))
 					inserted[n] = now()
 				}
 				if err := conn.SendBatch(ctx, batch).Close(); err != nil {
@@ -80,6 +83,14 @@ func (s stream) orderingKey(n int) any {
 		return nil
 	}
 	return fmt.Sprintf("key %d", n%s.keys)
+}
+
+// routingKey returns the routing key of event n, or nil.
+func (s stream) routingKey(eventType string, n int) any {
+	if !s.ownRoutingKeys {
+		return nil
+	}
+	return fmt.Sprintf("%s.%d", eventType, n)
 }
 
 // countInserted returns the number of events that were inserted, according to the result of writeStream.

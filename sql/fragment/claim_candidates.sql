@@ -46,6 +46,7 @@ paused as materialized (
             date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
             attempts, redeliveries, nacked, held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,
             aggregate_type, aggregate_id, event_type, routing_key, exchange, redeliver_to_queue, content_type,
+            coalesce(split_part(waits_on, ' ', 1), '') as waited_for,
             case when must_wait_for is null and oversize = 0 then headers end as headers,
             case when must_wait_for is null and oversize = 0 then payload end as payload
 ), counted as (

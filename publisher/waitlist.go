@@ -1,0 +1,192 @@
+package publisher
+
+import (
+	"maps"
+	"math/rand/v2"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+const (
+	tickInterval      = time.Second
+	maxBudgetsPerTick = 20   // limits the retries if many exchanges have waiting events
+	maxBudgets        = 1000 // further exchanges share sharedBudget
+	maxKeyLists       = 32   // if an exchange has this many lists, further routing keys share a list for each event type
+	maxTypeLists      = 128  // if it has this many, further event types share one list
+
+	sharedBudget  = "*other"
+	untriedBudget = "*untried" // for events that exceeded maxDenials
+
+	emptyAfter    = 10 * time.Second // a list counts as empty if no event has come for so long after a request
+	maxRetryAfter = 3 * time.Hour
+)
+
+// waitList stands for the events that wait in the table with the same value of waits_on. An event needs a turn to be sent again, because
+// each retry gives a copy to the queues that work. The lists of an exchange share a budget of one turn in each tick. A list gets two more
+// for each of its events that RabbitMQ accepts, so it drains ever faster when its queue works again.
+type waitList struct {
+	id, budget  string // id is the value of waits_on, such as outbox/order.created; budget is its first part
+	events      int    // estimated number of events
+	turns       int
+	isChosen    bool // whether the list got the turn of the last tick
+	isAccepted  bool // whether RabbitMQ accepted the last retry
+	createdAt   time.Time
+	nextTurnAt  time.Time // the list with the earliest time gets the next turn
+	requestedAt time.Time // when events were first requested after the last one came; zero if not yet
+}
+
+func (l *waitList) takeTurn() bool {
+	had := l.turns > 0
+	l.turns = max(l.turns-1, 0)
+	return had
+}
+
+// list returns the list with an id. It creates the list if necessary, so a relay also continues the lists of other relays.
+func (b *breaker) list(id string) *waitList {
+	budget, _, _ := strings.Cut(id, "/")
+	if b.lists[budget] == nil {
+		b.lists[budget] = map[string]*waitList{}
+	}
+	if b.lists[budget][id] == nil {
+		b.lists[budget][id] = &waitList{id: id, budget: budget, createdAt: time.Now()}
+	}
+	return b.lists[budget][id]
+}
+
+// listOf returns the list that a retry comes from.
+func (b *breaker) listOf(e *event.Event, dest destination) *waitList {
+	if e.WaitedFor != "" {
+		return b.list(e.WaitedFor)
+	}
+	return b.listFor(e, dest)
+}
+
+// listFor returns the list in which an event has to wait for its queue.
+func (b *breaker) listFor(e *event.Event, dest destination) *waitList {
+	budget := url.PathEscape(dest.exchange)
+	lists, byKey, byType := b.lists[budget], budget+"/"+url.PathEscape(dest.routingKey), budget+"/*/"+url.PathEscape(e.Type)
+	switch {
+	case lists == nil && len(b.lists) >= maxBudgets:
+		return b.list(sharedBudget + "/")
+	case lists[byKey] != nil || len(lists) < maxKeyLists:
+		return b.list(byKey)
+	case lists[byType] != nil || len(lists) < maxTypeLists:
+		return b.list(byType)
+	}
+	return b.list(budget + "/*")
+}
+
+// wait returns the outcome of an event that waits in l. The breaker requests events when it has turns for them. The random delay only makes
+// a few events a second come back by themselves, however many wait. So different events are tried, and other relays learn of the list.
+func (b *breaker) wait(l *waitList, reason string) event.Outcome {
+	l.events++
+	l.requestedAt = time.Time{}
+	spread := min(time.Duration(l.events+4*len(b.lists[l.budget])+len(b.lists))*time.Second, maxRetryAfter)
+	return event.Outcome{Reason: reason, Destination: l.id, RetryAfter: tickInterval + rand.N(spread)}
+}
+
+// recordOutcomes updates the lists with the outcomes of a batch, and makes rejected events wait. It reports whether there are any.
+func (b *breaker) recordOutcomes(builder *messageBuilder, events []event.Event, outcomes []event.Outcome) (anyRejected bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	accepted := map[*waitList]int{}
+	for i := range events {
+		e, o := &events[i], &outcomes[i]
+		if e.WaitedFor != "" || e.Nacked {
+			l := b.listOf(e, builder.destinationOf(e))
+			l.events, l.requestedAt = max(l.events-1, 0), time.Time{}
+			switch {
+			case o.Verdict == event.Nacked:
+				l.turns, l.isAccepted = 0, false
+				delete(accepted, l)
+			case o.Verdict == event.Acked, o.Verdict == event.Returned, o.Verdict == event.ClosedChannel && l.budget != untriedBudget:
+				accepted[l]++ // if the queue or the exchange was deleted, there is nothing to wait for either
+			}
+		}
+		if o.Verdict == event.Nacked {
+			dest := builder.destinationOf(e)
+			l := b.listFor(e, dest)
+			*o = b.wait(l, o.Reason)
+			o.Verdict, anyRejected = event.Nacked, true
+			if b.rejectLog.Allow() {
+				b.logged, b.loggedList = dest, l
+				b.log.Warn("a queue rejects messages: its events wait, no attempt is spent, one is tried at a time",
+					"exchange", dest.exchange, "routing_key", dest.routingKey)
+			}
+		}
+	}
+	for l, n := range accepted {
+		b.recordAccepted(l, n)
+	}
+	return anyRejected
+}
+
+// recordAccepted gives turns to a list of which RabbitMQ has accepted n events. The first time, two other lists of the exchange get a turn,
+// because they may wait for the same queue.
+func (b *breaker) recordAccepted(l *waitList, n int) {
+	l.turns += 2 * n
+	b.request(l, 2*n)
+	others := 0
+	for _, other := range b.lists[l.budget] {
+		if !l.isAccepted && others < 2 && other.turns == 0 {
+			other.turns, others = 1, others+1
+			b.request(other, 1)
+		}
+	}
+	l.isAccepted = true
+}
+
+// request asks the relay to make n events of a list due, or all if n is 0. It returns false if too many requests are pending.
+func (b *breaker) request(l *waitList, n int) bool {
+	select {
+	case b.retryRequests <- event.WaitingFilter{Destination: l.id, Limit: n}:
+		if l.requestedAt.IsZero() {
+			l.requestedAt = time.Now()
+		}
+		return true
+	default:
+		return false
+	}
+}
+
+// tick hands out turns, and removes old circuits and empty lists. Call it once in each tickInterval.
+func (b *breaker) tick(now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	clear(b.denials)
+	maps.DeleteFunc(b.circuits, func(_ scope, c *circuit) bool { return now.After(c.until) })
+	served := 0
+	for budget, lists := range b.lists { // in random order
+		var next *waitList
+		for id, l := range lists {
+			if l.isChosen && l.turns > 0 { // no event has come by itself
+				b.request(l, l.turns)
+			}
+			l.isChosen = false
+			if !l.requestedAt.IsZero() && now.Sub(l.requestedAt) > emptyAfter && b.request(l, 0) {
+				delete(lists, id)
+				if l == b.loggedList && l.isAccepted {
+					b.log.Info("a queue accepts messages again", "exchange", b.logged.exchange, "routing_key", b.logged.routingKey,
+						"held_for", l.requestedAt.Sub(l.createdAt).Round(time.Millisecond))
+				}
+			} else if next == nil || l.nextTurnAt.Before(next.nextTurnAt) {
+				next = l
+			}
+		}
+		if next == nil {
+			delete(b.lists, budget)
+		} else if served++; served <= maxBudgetsPerTick {
+			// Young lists get more turns, so that a short problem does not wait behind an old one.
+			next.turns, next.isChosen, next.nextTurnAt = max(next.turns, 1), true, now.Add(min(now.Sub(next.createdAt)/4, 30*time.Second))
+			if budget == untriedBudget {
+				next.turns = max(next.turns, maxDenials)
+			}
+		}
+	}
+}
+
+// RetryRequests returns a channel whose values select waiting events that the relay has to make due now.
+func (p *Publisher) RetryRequests() <-chan event.WaitingFilter { return p.breaker.retryRequests }

@@ -1,0 +1,169 @@
+package publisher
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+// simulation plays the table, the relay and the queues for a breaker, so that hours take no time. It needs synctest.
+type simulation struct {
+	*breaker
+	logs   logs
+	isFull map[string]bool // by event type
+
+	byList   map[string][]*waitingRow
+	bySecond map[int64][]*waitingRow
+
+	claims, sends, published int
+}
+
+type waitingRow struct {
+	event     event.Event
+	isClaimed bool
+}
+
+func newSimulation(isFull map[string]bool) *simulation {
+	s := &simulation{isFull: isFull, byList: map[string][]*waitingRow{}, bySecond: map[int64][]*waitingRow{}}
+	s.restart()
+	return s
+}
+
+func (s *simulation) restart() {
+	s.breaker = newBreaker("outbox", slog.New(slog.NewTextHandler(&s.logs, nil)))
+}
+
+func (s *simulation) publish(events []event.Event) {
+	builder, outcomes := &messageBuilder{exchange: "outbox"}, make([]event.Outcome, len(events))
+	for i := range events {
+		s.claims++
+		d := s.admit(&events[i], builder.destinationOf(&events[i]), time.Now())
+		if outcomes[i] = d.outcome; d.send {
+			s.sends++
+			outcomes[i] = confirmedOutcome(destination{}, !s.isFull[events[i].Type], false)
+		}
+	}
+	s.recordOutcomes(builder, events, outcomes)
+	for i, o := range outcomes {
+		if o.Verdict == event.Acked {
+			s.published++
+			continue
+		}
+		row, due := &waitingRow{event: events[i]}, time.Now().Add(o.RetryAfter).Unix()
+		row.event.Nacked, row.event.WaitedFor = true, o.Destination
+		s.byList[o.Destination], s.bySecond[due] = append(s.byList[o.Destination], row), append(s.bySecond[due], row)
+	}
+}
+
+// claim publishes up to limit of rows, or all if limit is 0. It returns the number of rows that it has passed.
+func (s *simulation) claim(rows []*waitingRow, limit int) (passed int) {
+	var events []event.Event
+	for ; passed < len(rows) && (limit == 0 || len(events) < limit); passed++ {
+		if row := rows[passed]; !row.isClaimed {
+			row.isClaimed, events = true, append(events, row.event)
+		}
+	}
+	s.publish(events)
+	return passed
+}
+
+func (s *simulation) run(seconds int) {
+	for range seconds {
+		time.Sleep(time.Second)
+		s.tick(time.Now())
+		s.claim(s.bySecond[time.Now().Unix()], 0)
+		for len(s.retryRequests) > 0 {
+			r := <-s.retryRequests
+			passed := s.claim(s.byList[r.Destination], r.Limit)
+			s.byList[r.Destination] = s.byList[r.Destination][passed:]
+		}
+	}
+}
+
+//test:slow simulates 100,000 events
+func TestFullQueueForAnHour(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const waiting, seconds = 100_000, 3600
+		s := newSimulation(map[string]bool{"full": true})
+		if s.publish(withOwnKeys(newEvents("full", waiting))); s.sends != waiting {
+			t.Fatalf("%d first sends", s.sends)
+		}
+		for range seconds {
+			s.publish(withOwnKeys(newEvents("healthy", 1)))
+			s.run(1)
+		}
+		repeats, claims, lines := s.sends-waiting-seconds, s.claims-waiting-seconds, strings.Count(s.logs.String(), "\n")
+		t.Logf("%d repeats, %d claims, %d log lines, %d lists", repeats, claims, lines, len(s.lists["outbox"]))
+		if s.published != seconds || repeats > seconds || claims > 20*seconds || lines > 61 || len(s.lists["outbox"]) > maxKeyLists+1 {
+			t.Errorf("too many, or only %d healthy events are published", s.published)
+		}
+		clear(s.isFull)
+		if s.run(3); s.published != waiting+seconds {
+			t.Errorf("%d events still wait", waiting+seconds-s.published)
+		}
+		if s.run(15); len(s.lists) > 0 {
+			t.Error("lists are left")
+		}
+		if n := strings.Count(s.logs.String(), "accepts messages again"); n != 1 {
+			t.Errorf("the end was logged %d times", n)
+		}
+	})
+}
+
+func TestQueueRecoversWhileAnotherStaysFull(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(map[string]bool{"long": true, "short": true})
+		s.publish(withOwnKeys(newEvents("long", 5000)))
+		s.run(600)
+		s.publish(withOwnKeys(newEvents("short", 1000)))
+		s.run(5)
+		s.isFull["short"], s.sends = false, 0
+		if s.run(15); s.published != 1000 || s.sends > 1020 {
+			t.Errorf("%d events are published with %d messages", s.published, s.sends)
+		}
+	})
+}
+
+func TestAnotherRelayContinuesTheLists(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(map[string]bool{"a": true})
+		s.publish(withOwnKeys(newEvents("a", 5000)))
+		s.run(600)
+		s.restart()
+		clear(s.isFull)
+		if s.run(15); s.published < 5000-maxKeyLists {
+			t.Errorf("%d events are published", s.published)
+		}
+		if s.run(150); s.published != 5000 { // a list with a single event is found only when that event is due
+			t.Errorf("in the end %d events are published", s.published)
+		}
+	})
+}
+
+// The events never come back, as if they were discarded.
+func TestBreakerForgets(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, e := newSimulation(nil), &newEvents("a", 1)[0]
+		for i := range maxCircuits + 1000 {
+			dest := destination{exchange: fmt.Sprint(i)}
+			s.recordProbe(s.admit(e, dest, time.Now()).probe, event.Outcome{Verdict: event.Nacked}, nil)
+			s.wait(s.listFor(e, dest), "")
+		}
+		if len(s.circuits) > maxCircuits || len(s.lists) > maxBudgets+1 {
+			t.Errorf("%d circuits, %d budgets", len(s.circuits), len(s.lists))
+		}
+		time.Sleep(memoryTime)
+		if s.run(600); len(s.circuits)+len(s.lists)+len(s.probes) > 0 {
+			t.Errorf("%d circuits and %d budgets are left", len(s.circuits), len(s.lists))
+		}
+	})
+}
