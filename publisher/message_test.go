@@ -66,6 +66,7 @@ func TestHeadersAreDocumented(t *testing.T) {
 			field.SetInt(1)
 		}
 	}
+	e.Oversize = 0
 	_, message, err := newMessageBuilder("outbox", r).build(e, 0)
 	if err != nil {
 		t.Fatal(err)
