@@ -86,6 +86,7 @@ func (b *bench) reportWritersWithRelays(ctx context.Context) error {
 		return err
 	}
 	b.report.add("4 relays on one table, 16 writers, committed, against one", "/s", four.committed, one.committed, atLeast(0.85))
+	b.report.add("4 relays on one table, 16 writers, inserts that notified, against one", "%", four.notifying, one.notifying, noGoal)
 	return nil
 }
 

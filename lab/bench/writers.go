@@ -153,6 +153,9 @@ func (b *bench) measureWithRelay(ctx context.Context, writers int, c system, set
 		if _, ours := c.(outbox); ours && err == nil {
 			err = f.await(ctx, int(numbers.Load()))
 		}
+		if _, several := c.(relays); several && err == nil {
+			err = sb.db.QueryRow(ctx, "select 100 * avg(rang::int)::float8 from outbox.events").Scan(&r.notifying)
+		}
 		b.log("%d writers, %s %q: %.0f committed/s, %.0f delivered/s, backlog %.0f, %d duplicates",
 			writers, c.name(), setUp, r.committed, r.delivered, r.backlog, f.consumer.duplicates.Load())
 		return errors.Join(err, f.end())
@@ -174,6 +177,7 @@ func (sb *sandbox) prepareOutbox(ctx context.Context, c outbox, setUp string) er
 type throughput struct {
 	committed, delivered float64 // events per second
 	backlog              float64 // events that were committed, but not delivered at the end
+	notifying            float64 // percentage of the inserts that notified; only for the system relays
 }
 
 // measureThroughput runs writers that commit single-row transactions as fast as they can, and measures after a warm-up.
@@ -206,7 +210,7 @@ func (sb *sandbox) measureThroughput(ctx context.Context, writers int, statement
 		err = failed
 	}
 	seconds := (t1 - t0).Seconds()
-	return throughput{float64(c1-c0) / seconds, float64(d1-d0) / seconds, float64(c1 - d1)}, err
+	return throughput{committed: float64(c1-c0) / seconds, delivered: float64(d1-d0) / seconds, backlog: float64(c1 - d1)}, err
 }
 
 // insertTurns contains the statements that writers use in turn.
