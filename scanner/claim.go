@@ -112,6 +112,21 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	return result.Claim, state, nil
 }
 
+// maxNotified is the number of new events from which on ClaimNotified leaves them to ClaimNew.
+const maxNotified = 8
+
+// ClaimNotified is a shortcut for the few ordinary events that wait after a notification. In any other case it claims nothing, and the caller
+// has to call ClaimNew at once. Otherwise it has to do so soon, because ClaimNotified neither moves the frontier nor looks for due events.
+// It returns an error only for an outage.
+func (s *Scanner) ClaimNotified(ctx context.Context, limit Limit) (Claim, error) {
+	limit.Events = min(limit.Events, maxNotified)
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNotified, limit, namedArgs{"start": s.frontier.nextSequence}, columns{})
+	if err != nil && isOutage(err) {
+		return Claim{}, err
+	}
+	return result.Claim, nil
+}
+
 // addLanes sets DueLanes and NextDue, and returns the position of the first event in each lane.
 func (state *DatabaseState) addLanes(heads []laneHead, now time.Time) (first lanePositions) {
 	for _, head := range heads {

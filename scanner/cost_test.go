@@ -116,7 +116,7 @@ func TestCostDoesNotGrow(t *testing.T) {
 			}
 			small, large := measure(600), measure(5400)
 			t.Logf("buffers beside 600 events: %v; beside 6,000: %v", small, large)
-			statements := []string{"ClaimNew", "ClaimDue", "MarkPublished", "Release", "MoveBookmarks", "FindClaimed", "Gauges", "FindPrunable"}
+			statements := []string{"ClaimNotified", "ClaimNew", "ClaimDue", "MarkPublished", "Release", "MoveBookmarks", "FindClaimed", "Gauges", "FindPrunable"}
 			if name == "held" || name == "keys with a DEAD event" { // like the full scan, the sweep does read entries that vacuum can't remove
 				statements = append(statements, "Sweep")
 			}
@@ -143,7 +143,8 @@ func countedScanner(t *testing.T, table *table) (*Scanner, *bufferCounter) {
 	t.Cleanup(s.Close)
 	s.maxCounted = 300
 	for field, text := range reflect.ValueOf(*s.statements).Fields() {
-		counter.names[text.String()] = field.Name
+		numbered, _, _ := pgx.NamedArgs{}.RewriteQuery(t.Context(), nil, text.String(), nil)
+		counter.names[numbered] = field.Name
 	}
 	return s, counter
 }
@@ -153,7 +154,7 @@ func (t *table) runEachStatement(s *Scanner) {
 	t.tb.Helper()
 	ctx := t.tb.Context()
 	t.insert(1, "ordering_key", "'busy'")
-	first, _ := t.claimNew(s, plenty)
+	first := t.claimNotified(s)
 	t.insert(1, "ordering_key", "'busy'")
 	t.claimNew(s, plenty)
 	t.mark(s, first, event.Mark{Status: event.Published})

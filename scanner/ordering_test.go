@@ -161,7 +161,9 @@ func (l *sentLog) relayOnce(ctx context.Context, s *Scanner) error {
 	var claim Claim
 	var err error
 	switch rand.IntN(3) {
-	case 0, 1:
+	case 0:
+		claim, err = s.ClaimNotified(ctx, limit)
+	case 1:
 		claim, _, err = s.ClaimNew(ctx, false, limit)
 	default:
 		claim, _, err = s.ClaimDue(ctx, Lane(rand.IntN(2)), false, limit)

@@ -34,15 +34,19 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 		return err
 	}
 	defer conn.Release()
+	text, values, err := s.bind(ctx, text, args)
+	if err != nil {
+		return err
+	}
 	if s.behindPooler.Load() {
 		batch := &pgx.Batch{}
 		batch.Queue("set transaction_isolation = 'read committed'") // must be the first statement; set_config can't set this
 		batch.Queue(localSettingsSQL)
-		batch.Queue(text, args).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
+		batch.Queue(text, values...).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
 		err = conn.SendBatch(ctx, batch).Close()
 	} else {
 		var rows pgx.Rows
-		if rows, err = conn.Query(ctx, text, args); err == nil {
+		if rows, err = conn.Query(ctx, text, values...); err == nil {
 			err = readAndClose(rows, read)
 		}
 	}
@@ -55,6 +59,35 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 		s.pool.Reset() // the other connections are probably lost, too, and each would make another statement fail
 	}
 	return err
+}
+
+// numberedStatement is a statement whose named parameters were replaced by $1, $2 and so on.
+type numberedStatement struct {
+	text  string
+	names []any // the name of each parameter, as a string
+}
+
+// bind returns a statement with numbered parameters, and the values for them. pgx can do that, too, but would parse the statement each time.
+func (s *Scanner) bind(ctx context.Context, text string, args namedArgs) (string, []any, error) {
+	cached, ok := s.numbered.Load(text)
+	if !ok {
+		names := namedArgs{}
+		for name := range args {
+			names[name] = name
+		}
+		numbered, inOrder, err := names.RewriteQuery(ctx, nil, text, nil)
+		if err != nil {
+			return "", nil, err
+		}
+		cached = numberedStatement{numbered, inOrder}
+		s.numbered.Store(text, cached)
+	}
+	statement := cached.(numberedStatement)
+	values := make([]any, len(statement.names))
+	for i, name := range statement.names {
+		values[i] = args[name.(string)]
+	}
+	return statement.text, values, nil
 }
 
 // readAndClose calls read with the rows, closes them, and returns the first error.

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +39,7 @@ type Options struct {
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements
+	numbered   sync.Map // a numberedStatement for the text of each statement that was executed
 	pool       *pgxpool.Pool
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server

@@ -13,6 +13,7 @@ import (
 // columns of the result.
 type Statements struct {
 	ClaimNew         string
+	ClaimNotified    string
 	ClaimDue         string
 	ClaimByID        string
 	FindClaimable    string
@@ -112,8 +113,7 @@ func load[T any](data map[string]any) (*T, error) {
 	return &statements, nil
 }
 
-// commentLine matches a line that contains only a comment. These are removed, because pgx searches the whole text for named parameters at
-// each execution.
+// commentLine matches a line that contains only a comment. These are removed, so that pg_stat_activity shows the statement itself.
 var commentLine = regexp.MustCompile(`(?m)^ *--.*\n`)
 
 // snakeCase turns ClaimNew into claim_new.

@@ -41,6 +41,25 @@ func (d *dispatcher) claimNew(ctx context.Context, fullScan bool, limit scanner.
 	return claim, state, timeout.adjust(ctx, d.opts.Lease, err)
 }
 
+// publishNotified takes a shortcut if a notification has woken the relay: it claims with a smaller statement, and puts off the poll for a
+// moment. If done is false, the poll has to follow now.
+func (d *dispatcher) publishNotified(ctx, drainCtx context.Context, wake wakeUp, limit scanner.Limit) (done bool, err error) {
+	if !wake.slept || wake.reason != ReasonNotify {
+		return false, nil
+	}
+	began := time.Now()
+	claimCtx, cancel := context.WithTimeout(drainCtx, d.claimTimeout.duration(d.opts.Lease))
+	defer cancel()
+	claim, err := d.table.Outbox.ClaimNotified(claimCtx, limit)
+	if len(claim.Events) == 0 {
+		return false, d.claimTimeout.adjust(claimCtx, d.opts.Lease, err)
+	}
+	d.opts.Metrics.observeClaim(began)
+	d.schedule.recordShortcut(began, len(claim.Events))
+	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason)
+	return true, nil
+}
+
 // publishDue claims and publishes due events of one lane, and schedules a poll for the next ones. If the lane has used up its share of the
 // window, it does nothing; then the mark of the lane's events requests a poll.
 func (d *dispatcher) publishDue(ctx, drainCtx context.Context, lane scanner.Lane) error {

@@ -48,6 +48,8 @@ func (d *dispatcher) dispatch(ctx, drainCtx context.Context) {
 	defer func() { d.confirms.Wait(); close(d.confirmed) }()
 	claimRetry := d.newRetry("claiming")
 	wake := wakeUp{reason: ReasonStart}
+	var claim scanner.Claim // of the last poll
+	var state scanner.DatabaseState
 	for {
 		wake = d.awaitBroker(ctx, wake)
 		if d.window.isFull() {
@@ -57,7 +59,10 @@ func (d *dispatcher) dispatch(ctx, drainCtx context.Context) {
 		if !ok {
 			return // ctx is done
 		}
-		claim, state, err := d.poll(ctx, drainCtx, wake, limit)
+		done, err := d.publishNotified(ctx, drainCtx, wake, limit)
+		if !done && err == nil {
+			claim, state, err = d.poll(ctx, drainCtx, wake, limit)
+		}
 		if err != nil {
 			claimRetry.waitAfterFailure(ctx, err)
 			wake = wakeUp{reason: ReasonReconnect}

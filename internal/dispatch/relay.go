@@ -42,6 +42,8 @@ import (
 
 // Outbox claims and marks events. Only the dispatch goroutine calls the methods that claim events.
 type Outbox interface {
+	// ClaimNotified claims a few ordinary new events, more quickly than ClaimNew. In any other case it claims nothing.
+	ClaimNotified(ctx context.Context, limit scanner.Limit) (scanner.Claim, error)
 	// ClaimNew claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
 	// searched, or at the lowest sequence number if fromStart is true.
 	ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)

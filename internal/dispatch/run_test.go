@@ -91,6 +91,15 @@ func (f *fakes) ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limi
 	return c, l, err
 }
 
+func (f *fakes) ClaimNotified(context.Context, scanner.Limit) (c scanner.Claim, _ error) {
+	f.locked(func() {
+		if len(f.pending) == 1 {
+			c, f.pending = scanner.Claim{ID: uuid.New(), Events: f.pending}, nil
+		}
+	})
+	return c, nil
+}
+
 func (f *fakes) ClaimDue(_ context.Context, lane scanner.Lane, suspects bool, limit scanner.Limit) (c scanner.Claim, hasSuspects bool, _ error) {
 	f.locked(func() {
 		if lane == scanner.CapacityLane {

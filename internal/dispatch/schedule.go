@@ -48,6 +48,7 @@ type schedule struct {
 	listenerDown bool // whether the connection that receives notifications is lost
 
 	polledAt     time.Time     // when the last poll started
+	followUpAt   time.Time     // when a poll has to follow the claims that were made without one; zero if there were none
 	nextFullScan time.Time     // when the next full scan is due
 	nextDue      time.Time     // when the next retry or scheduled event is due; zero if there is none
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
@@ -80,9 +81,17 @@ func (s *schedule) pollWithin(wait time.Duration) {
 	}
 }
 
+// recordShortcut records that events were claimed without a poll. The same notification may have announced other work, so a poll follows.
+func (s *schedule) recordShortcut(at time.Time, events int) {
+	s.events += events
+	if s.followUpAt.IsZero() {
+		s.followUpAt = at.Add(minRateInterval)
+	}
+}
+
 // recordPoll updates the schedule after a poll. claim and state are the results of this poll.
 func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state scanner.DatabaseState) {
-	s.polledAt = startedAt
+	s.polledAt, s.followUpAt = startedAt, time.Time{}
 	s.nextDue = time.Time{}
 	if state.NextDue != nil {
 		s.nextDue = startedAt.Add(*state.NextDue)
@@ -150,6 +159,9 @@ func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.Da
 	wait = min(wait, s.nextFullScan.Sub(now))
 	if !s.nextDue.IsZero() {
 		wait = min(wait, s.nextDue.Sub(now))
+	}
+	if !s.followUpAt.IsZero() {
+		wait = min(wait, s.followUpAt.Sub(now))
 	}
 	return max(wait, 0), sleep
 }

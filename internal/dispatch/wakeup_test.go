@@ -56,6 +56,13 @@ func TestHowASleepEnds(t *testing.T) {
 		if n := f.count(event.Published); n != 1 {
 			t.Errorf("after a notification: %d PUBLISHED, want 1", n)
 		}
+		var polls int
+		f.locked(func() { polls = f.claims })
+		time.Sleep(minRateInterval)
+		synctest.Wait()
+		if f.claims != polls+1 {
+			t.Errorf("%d polls have followed the claim after a notification, want 1", f.claims-polls)
+		}
 		insert(3) // without a notification
 		awaitPublished(4)
 		time.Sleep(2 * notificationGrace)

@@ -6,8 +6,7 @@
          resume   its type or the whole outbox is paused
          key      an earlier event with the same ordering key is unfinished, and is not part of this claim
        "counted" has one row with the number of candidates.
-       oversize is the size of an event with more than @max_event_bytes, whose payload and headers are left out; otherwise it is 0.
-       age is the number of seconds since the event could first be sent. It is negative for an event that has to wait for its time. */ -}}
+       oversize is the size of an event with more than @max_event_bytes, whose payload and headers are left out; otherwise it is 0. */ -}}
 paused as materialized (
   select array_agg(event_type) as types from {{.schema}}.pauses
 ), within_limit as materialized (
@@ -42,10 +41,7 @@ paused as materialized (
                end as must_wait_for
         from within_limit offset 0) decided
   where e.ctid = decided.tid
-  returning must_wait_for, oversize, id, sequence, created_at,
-            date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
-            attempts, redeliveries, nacked, held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,
-            aggregate_type, aggregate_id, event_type, routing_key, exchange, redeliver_to_queue, content_type,
+  returning must_wait_for, oversize, {{template "event_columns.sql"}},
             coalesce(split_part(waits_on, ' ', 1), '') as waited_for,
             case when must_wait_for is null and oversize = 0 then headers end as headers,
             case when must_wait_for is null and oversize = 0 then payload end as payload
