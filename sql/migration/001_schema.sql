@@ -159,6 +159,13 @@ create function {{.schema}}.schedule() returns trigger language plpgsql as $$
 begin
   if new.waits_for operator(pg_catalog.<>) 'relay' then -- the row comes from a dump
     return new;
+  elsif new.status operator(pg_catalog.=) 'DEAD' then -- it was copied from another outbox
+    new.waits_for := 'operator';
+    return new;
+  elsif new.status operator(pg_catalog.=) any ('{PUBLISHED,DISCARDED}') then
+    new.waits_for := 'nothing';
+    new.finished_at := coalesce(new.published_at, pg_catalog.now());
+    return new;
   end if;
   if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
     new.due_at := new.available_at;
@@ -174,10 +181,10 @@ begin
   return new;
 end $$;
 create trigger events_schedule before insert on {{.schema}}.events
-  for each row when (new.available_at > new.created_at or new.bulk) execute function {{.schema}}.schedule();
+  for each row when (new.available_at > new.created_at or new.bulk or new.status <> 'PENDING') execute function {{.schema}}.schedule();
 
 -- Makes waits_for follow the status after an UPDATE by hand, because otherwise no relay would find the event. The statements of the relay
--- set both. Inserts are not checked, because producers have no right to set the status (docs/setup.md).
+-- set both.
 create function {{.schema}}.follow_status() returns trigger language plpgsql set search_path = pg_catalog, pg_temp as $$
 declare
   fitting text := case when new.status in ('PUBLISHED', 'DISCARDED') then 'nothing'
