@@ -8,8 +8,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// idleAfter is the time without events and faults after which the relay is idle. It is longer than the interval of the sweep, so that a
-// sweep follows the last event.
+// idleAfter is the time without events and faults after which the relay is idle.
 const idleAfter = 6 * time.Second
 
 // IdleGates limit the statements of periodic jobs while the relay is idle. Then the gates are closed, and each admits one job after each
@@ -43,7 +42,9 @@ func (r *Relay) idleJob() periodic.Job {
 		r.gates.Setup.SetOpen(!idle)
 		r.gates.Shared.SetOpen(!idle)
 		if idle && !wasIdle {
-			r.requestReport() // so that the saved report includes the last events, however long the scan interval is
+			// The saved report and the gauges of held events have to include the last events, however long the scan interval is.
+			r.requestReport()
+			signal(r.sweepNow)
 		}
 		wasIdle = idle
 	})

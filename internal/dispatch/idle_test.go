@@ -30,10 +30,10 @@ func (l *jobLog) PruneBookmarks(context.Context) error     { return l.add("bookm
 
 // during returns the number of polls and the jobs of the next period.
 func (l *jobLog) during(period time.Duration) (polls int, jobs []string) {
-	l.locked(func() { l.claims, l.takeovers, l.jobs = 0, 0, nil })
+	l.locked(func() { l.claims, l.checks, l.jobs = 0, 0, nil })
 	time.Sleep(period)
 	l.locked(func() {
-		polls, jobs = l.claims, append(l.jobs, slices.Repeat([]string{"takeover"}, l.takeovers)...)
+		polls, jobs = l.claims, append(l.jobs, slices.Repeat([]string{"takeover"}, l.checks)...)
 	})
 	return polls, jobs
 }
