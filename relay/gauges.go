@@ -77,7 +77,7 @@ func newGaugeCollector(readGauges func(context.Context) (scanner.Gauges, error),
 			"Age of the oldest open transaction in the database. Vacuum can't remove rows that were deleted after it began. Transactions of "+
 				"other roles are included only if the relay's role has pg_read_all_stats.", nil, nil),
 		heldKeys: prometheus.NewDesc("outbox_held_keys",
-			"Number of ordering keys whose events wait for a DEAD event. At most five thousand keys are searched.", nil, nil),
+			"Number of ordering keys whose events wait for a DEAD event.", nil, nil),
 	}
 }
 

@@ -65,9 +65,9 @@ type Scanner struct {
 	maxCounted     int // the gauges count up to this many events in each state, and estimate the rest
 }
 
-// MinConns is the minimum size of a Scanner's connection pool. These eight tasks may run a statement at the same time, and none should have
-// to wait for a connection: claims, writing outcomes, renewing leases, releasing held events, pruning and reports, notifications, metrics,
-// and the check of the database's set-up.
+// MinConns is the minimum size of a Scanner's connection pool. Three tasks use it all the time: claims, marks and releases. The rest is for
+// renewals, takeovers and about a dozen other jobs, which run one statement at a time, and rarely together. No connection is reserved: if
+// all are in use, statements wait in the order of their arrival.
 const MinConns = 8
 
 // New returns a Scanner with a connection pool of its own. The pool connects when it is first used. Call Close to close it.

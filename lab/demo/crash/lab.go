@@ -153,7 +153,7 @@ func (l *lab) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// runCrashes runs the crash points of all schemes at the same time, because most of the time they wait for the lease of a killed relay.
+// runCrashes runs the crash points of all schemes at the same time, because most of the time they wait for a poll or a takeover.
 func (l *lab) runCrashes(ctx context.Context) (map[scheme]map[point]figures, error) {
 	left := map[scheme]map[point]figures{}
 	var mu sync.Mutex
