@@ -115,8 +115,8 @@ type Outcome struct {
 	// RetryAfter is the time to wait before the next attempt, because RabbitMQ will probably not accept the event sooner. It is set only for
 	// Unsent, Unknown and Nacked; 0 means that the event can be sent again at once.
 	RetryAfter time.Duration
-	// Destination names the events that wait together, such as those of one exchange and routing key, or is empty. It is ASCII without
-	// spaces. If it is set, RetryAfter can be hours, because the publisher asks for the events when it can send them.
+	// Destination names the events that wait together, such as those of one exchange and routing key, or is empty. It is ASCII.
+	// If it is set, RetryAfter can be hours, because the publisher asks for the events when it can send them.
 	Destination string
 }
 

@@ -42,7 +42,7 @@ paused as materialized (
         from within_limit offset 0) decided
   where e.ctid = decided.tid
   returning must_wait_for, oversize, {{template "event_columns.sql"}},
-            coalesce(split_part(waits_on, ' ', 1), '') as waited_for,
+            case waits_for when 'destination' then coalesce(waits_on, waited_on, '') else '' end as waited_for,
             case when must_wait_for is null and oversize = 0 then headers end as headers,
             case when must_wait_for is null and oversize = 0 then payload end as payload
 ), counted as (

@@ -93,6 +93,7 @@ create table {{.schema}}.events (
   status             {{.schema}}.status not null default 'PENDING',
   waits_for          text collate "C" not null default 'relay',
   waits_on           text collate "C",
+  waited_on          text collate "C",
   held_from          text collate "C",
   ordering_key       varchar(511) collate "C",
   aggregate_type     varchar(255) not null,
@@ -135,6 +136,7 @@ comment on column {{.schema}}.events.finished_at is 'when the event became PUBLI
 comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
 comment on column {{.schema}}.events.waits_for is 'relay, claim, time, schedule, capacity, destination, key, resume, operator or nothing; while the event is PUBLISHING, what it waited for before';
 comment on column {{.schema}}.events.waits_on is 'the destination, the ordering key or the paused event type that the event waits for; otherwise null';
+comment on column {{.schema}}.events.waited_on is 'the destination that was in waits_on when a relay last made the event due early';
 comment on column {{.schema}}.events.held_from is 'what the event waited for before it was last held';
 comment on column {{.schema}}.events.ordering_key is 'the event is published after all earlier events with the same key; null or empty: it waits for none';
 comment on column {{.schema}}.events.redeliver_to_queue is 'the only queue that gets the event, because an operator has redelivered it to this queue; null when it is PUBLISHED';
