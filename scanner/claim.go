@@ -120,7 +120,7 @@ const maxNotified = 8
 // It returns an error only for an outage.
 func (s *Scanner) ClaimNotified(ctx context.Context, limit Limit) (Claim, error) {
 	limit.Events = min(limit.Events, maxNotified)
-	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNotified, limit, namedArgs{"start": s.frontier.nextSequence}, columns{})
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNotified, limit, namedArgs{"start": s.frontier.nextSequence}, nil)
 	if err != nil && isOutage(err) {
 		return Claim{}, err
 	}
@@ -185,13 +185,11 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	args["claimed_by"] = s.presence.claimedBy()
 	s.inFlight.beginClaim(id)
 	defer func() { s.inFlight.endClaim(result.Events) }()
-	var candidates int
-	summary["candidates"] = &candidates
 	err = s.query(ctx, statement, args, func(rows pgx.Rows) (err error) {
 		result, err = readClaim(rows, summary)
 		return err
 	})
-	changed := len(result.changedIDs)
+	changed, candidates := len(result.changedIDs), result.candidates
 	s.candidateLimit.adjust(limit, changed, candidates, err)
 	if errors.Is(err, context.DeadlineExceeded) {
 		s.pool.Reset() // because the other connections are probably lost, too

@@ -28,47 +28,74 @@ func (c columns) targets(rows pgx.Rows) []any {
 // claimResult is the result of a statement that claims events.
 type claimResult struct {
 	Claim
+	candidates      int            // number of events that the statement has found and locked
 	changedIDs      []uuid.UUID    // the events that were claimed, or have to wait for something else
 	highestSequence int64          // of these events
 	nextDue         *time.Duration // time until the first of those that wait for their time is due; nil if there is none
 }
 
-// readClaim reads the rows of sql/fragment/claim_candidates.sql. From the first row it also reads summary, the columns about the whole claim.
+// waitingEvent is an event that a claim has found, but that has to wait for its time, a resume or its key.
+type waitingEvent struct {
+	ID          uuid.UUID `json:"id"`
+	Sequence    int64     `json:"sequence"`
+	OrderingKey string    `json:"ordering_key"`
+	DueIn       *float64  `json:"due_in"` // seconds; nil unless it waits for its time
+}
+
+// readClaim reads the result of a claim (sql/fragment/claim_result.sql). summary receives the first row. If it is nil, there is no such row.
 func readClaim(rows pgx.Rows, summary columns) (result claimResult, err error) {
-	if !rows.Next() {
-		return result, rows.Err()
+	var waiting []waitingEvent
+	var oversizes map[uuid.UUID]int
+	if summary != nil && rows.Next() {
+		summary["candidates"], summary["waiting"], summary["oversizes"] = &result.candidates, &waiting, &oversizes
+		if err := rows.Scan(summary.targets(rows)...); err != nil {
+			return result, err
+		}
 	}
-	var firstID pgtype.UUID
-	summary["id"] = &firstID
-	if err := rows.Scan(summary.targets(rows)...); err != nil || !firstID.Valid {
-		return result, err
+	if result.Events, err = readEvents(rows); err != nil {
+		return claimResult{}, err
+	}
+	addChanged := func(id uuid.UUID, sequence int64) {
+		result.changedIDs, result.highestSequence = append(result.changedIDs, id), max(result.highestSequence, sequence)
+	}
+	for i := range result.Events {
+		e := &result.Events[i]
+		e.Oversize = oversizes[e.ID]
+		addChanged(e.ID, e.Sequence)
+	}
+	for _, e := range waiting {
+		addChanged(e.ID, e.Sequence)
+		if e.DueIn != nil {
+			result.nextDue = shorter(result.nextDue, event.ToDuration(*e.DueIn))
+		}
+		if e.OrderingKey != "" { // also if it waits for its time, because then later events may no longer have to wait for it
+			result.HeldKeys = append(result.HeldKeys, e.OrderingKey)
+		}
+	}
+	return result, nil
+}
+
+// readEvents reads one event from each row, and returns the events in the order of their sequence numbers.
+func readEvents(rows pgx.Rows) (events []event.Event, err error) {
+	if !rows.Next() { // the columns are unknown before the first row arrives
+		return nil, rows.Err()
 	}
 	var e event.Event
 	var createdAt pgtype.Timestamptz // not a time.Time, because the column may contain infinity
 	var age float64
-	var mustWaitFor, contentType pgtype.Text
+	var contentType pgtype.Text
 	targets := columns{
-		"must_wait_for": &mustWaitFor, "id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age,
+		"id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age,
 		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "nacked": &e.Nacked, "was_held": &e.Held, "ordering_key": &e.OrderingKey,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &e.Payload,
-		"oversize": &e.Oversize, "waited_for": &e.WaitedFor,
+		"waited_for": &e.WaitedFor,
 	}.targets(rows)
 	blank := event.Event{ClaimedAt: time.Now(), ContentType: defaultContentType(rows)}
 	for more := true; more; more = rows.Next() {
 		e = blank
 		if err := rows.Scan(targets...); err != nil {
-			return result, err
-		}
-		result.changedIDs, result.highestSequence = append(result.changedIDs, e.ID), max(result.highestSequence, e.Sequence)
-		if mustWaitFor.String == "time" || mustWaitFor.String == "schedule" {
-			result.nextDue = shorter(result.nextDue, event.ToDuration(-age))
-		}
-		if mustWaitFor.Valid {
-			if e.OrderingKey != "" { // also if it waits for its time, because then later events may no longer have to wait for it
-				result.HeldKeys = append(result.HeldKeys, e.OrderingKey)
-			}
-			continue
+			return nil, err
 		}
 		if createdAt.InfinityModifier == pgtype.Finite {
 			e.CreatedAt, e.LagAtClaim = createdAt.Time, event.ToDuration(age)
@@ -76,10 +103,10 @@ func readClaim(rows pgx.Rows, summary columns) (result claimResult, err error) {
 		if contentType.Valid {
 			e.ContentType = contentType.String
 		}
-		result.Events = append(result.Events, e)
+		events = append(events, e)
 	}
-	slices.SortFunc(result.Events, bySequence)
-	return result, rows.Err()
+	slices.SortFunc(events, bySequence)
+	return events, rows.Err()
 }
 
 func bySequence(a, b event.Event) int { return cmp.Compare(a.Sequence, b.Sequence) }

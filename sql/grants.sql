@@ -30,7 +30,7 @@ grant select on sequence outbox.events_sequence_seq to outbox_relay;
 grant select on outbox.schema_version, outbox.pauses to outbox_relay;
 grant select, insert, update, delete on outbox.relays to outbox_relay; -- the relay saves its reports there
 grant select, insert, update, delete on outbox.bookmarks to outbox_relay;
-grant execute on function outbox.extend_timeline, outbox.search_start, outbox.next_of_key, outbox.must_wait, outbox.fail_unchanged, outbox.release
+grant execute on function outbox.extend_timeline, outbox.search_start, outbox.next_of_key, outbox.must_wait, outbox.fail_unchanged, outbox.triage, outbox.release
   to outbox_relay;
 
 -- For people on call. They may read events, insert a test event, and redeliver or discard events with functions that run with the rights of

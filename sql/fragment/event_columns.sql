@@ -1,5 +1,5 @@
 {{- /* The columns that a claim returns for each event, besides headers and payload.
-       age is the number of seconds since the event could first be sent. It is negative for an event that has to wait for its time. */ -}}
+       age is the number of seconds since the event could first be sent. */ -}}
 id, sequence, created_at,
             date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
             attempts, redeliveries, nacked, held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,

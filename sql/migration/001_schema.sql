@@ -288,7 +288,9 @@ $$;
 
 -- Returns the next 50 events of a key that have to be published at the time as_of, in their order. A claim takes no others, so that a slow
 -- key can't fill the relay's window of events in flight. Of the scheduled and redelivered events, the 50 that were due first take part.
-create function {{.schema}}.next_of_key(key text, as_of timestamptz) returns table (id uuid, sequence bigint, status text, waits_for text)
+-- A caller that needs only the first few, or only those up to a sequence number, saves time with at_most or up_to.
+create function {{.schema}}.next_of_key(key text, as_of timestamptz, at_most integer default 50, up_to bigint default 9223372036854775807)
+returns table (id uuid, sequence bigint, status text, waits_for text)
 language sql stable
 as $$
   select next.*
@@ -296,19 +298,20 @@ as $$
   cross join lateral (
     (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
      where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
-       and e.ordered_from is null and e.sequence >= start.sequence
-     order by e.ordered_from, e.sequence limit 50)
+       and e.ordered_from is null and e.sequence between start.sequence and up_to
+     order by e.ordered_from, e.sequence limit at_most)
     union all
     (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
      where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
        and (e.ordered_from, e.sequence) >= (start.timed_from, start.timed_sequence) and e.ordered_from <= as_of
      order by e.ordered_from, e.sequence limit 50)) next
-  order by next.sequence limit 50
+  where next.sequence <= up_to
+  order by next.sequence limit at_most
 $$;
 
--- A claim passes the ids and the ordering keys of the events that it wants to take. must_wait returns those that it has to hold instead,
--- because an earlier event is unfinished and not among them. This is a function, so that claims without ordering keys do not pay for it.
-create function {{.schema}}.must_wait(ids uuid[], keys text[]) returns uuid[]
+-- A claim passes the ids, the ordering keys and the highest sequence number of the events that it wants to take. must_wait returns those
+-- that it has to hold instead, because an earlier event is unfinished and not among them.
+create function {{.schema}}.must_wait(ids uuid[], keys text[], last_sequence bigint) returns uuid[]
 language plpgsql set search_path = pg_catalog, pg_temp
 as $$
 declare
@@ -321,7 +324,7 @@ begin
     select next.id
     from (select distinct unnest(keys)) k (key)
     cross join lateral (select id, bool_and(id in (select unnest(ids))) over (order by sequence rows unbounded preceding) as is_next
-                        from {{.schema}}.next_of_key(key, as_of)) next
+                        from {{.schema}}.next_of_key(key, as_of, up_to => last_sequence)) next
     where is_next);
   if waiting <> '{}' then
     -- An event lies before the bookmark of its key if somebody has set the sequence back. Then all events wait for the next release,
@@ -344,6 +347,70 @@ begin
   raise 'the row was not changed, because a BEFORE UPDATE trigger returns null for it' using errcode = 'triggered_data_change_violation';
 end $$;
 
+-- A claim passes the rows that it has locked, in its order, and their sizes in bytes. triage handles as many as fit max_bytes, but at least
+-- one. It lets those wait whose time has not come, that are paused, or that follow an unfinished event of their key. This is a function, so
+-- that claims of ordinary events do not pay for it. The results are:
+--   to_claim    the rows that need not wait
+--   waiting     id, sequence and ordering_key of the others, and due_in, the seconds until the time that one waits for; or null
+--   oversizes   the size of each event with more than max_event_bytes, by its id; or null
+create function {{.schema}}.triage(tids tid[], sizes integer[], max_bytes bigint, max_event_bytes bigint,
+                                   out to_claim tid[], out waiting jsonb, out oversizes jsonb)
+language plpgsql set search_path = pg_catalog, pg_temp
+as $$
+declare
+  as_of constant timestamptz := clock_timestamp();
+  paused constant text[] := array(select event_type from {{.schema}}.pauses);
+  total bigint := 0;
+  ids uuid[];
+  keys text[];
+  last_sequence bigint;
+  waiting_ids uuid[];
+begin
+  for i in 1..cardinality(sizes) loop
+    total := total + sizes[i];
+    if total > max_bytes and i > 1 then
+      tids := tids[:i - 1];
+      exit;
+    elsif sizes[i] > max_event_bytes then
+      oversizes := coalesce(oversizes, '{}') || jsonb_build_object((select id from only {{.schema}}.events where ctid = tids[i]), sizes[i]);
+    end if;
+  end loop;
+  -- By default available_at is equal to created_at. Such an event is due even if the clock was set back.
+  select array_agg(id) filter (where is_blocked), array_agg(id) filter (where has_key and not is_blocked),
+         array_agg(ordering_key) filter (where has_key and not is_blocked), max(sequence)
+  into waiting_ids, ids, keys, last_sequence
+  from (select id, sequence, ordering_key::text, ordering_key <> '' as has_key,
+               available_at <> created_at and available_at > as_of or paused && array['', event_type::text] as is_blocked
+        from only {{.schema}}.events where ctid = any (tids)) e;
+  if ids is not null then
+    waiting_ids := waiting_ids || {{.schema}}.must_wait(ids, keys, last_sequence);
+  end if;
+  to_claim := tids;
+  if waiting_ids <> '{}' then
+    with changed as (
+      update only {{.schema}}.events e
+      set (waits_for, waits_on, held_at, held_from, due_at, ordered_from) = (
+        select cause,
+               case cause when 'key' then e.ordering_key::text
+                          when 'resume' then case when e.event_type = any (paused) then e.event_type::text else '' end end,
+               coalesce(e.held_at, case cause when 'key' then as_of end),
+               case cause when 'key' then e.waits_for end,
+               case when cause in ('time', 'schedule') then e.available_at else e.due_at end,
+               case when cause = 'schedule' then e.available_at
+                    when e.ordered_from > as_of then as_of -- somebody has changed available_at by hand
+                    else e.ordered_from end
+        from (select case when e.available_at <> e.created_at and e.available_at > as_of
+                            then case when e.available_at > as_of + interval '{{.clock_tolerance}}' then 'schedule' else 'time' end
+                          when paused && array['', e.event_type::text] then 'resume'
+                          else 'key' end as cause offset 0) decided)
+      where id = any (waiting_ids)
+      returning id, sequence, ordering_key, case when waits_for in ('time', 'schedule') and isfinite(available_at)
+                                                 then date_part('epoch', available_at - now()) end as due_in)
+    select jsonb_agg(changed) into waiting from changed having count(*) = cardinality(waiting_ids) or {{.schema}}.fail_unchanged();
+    to_claim := array(select ctid from only {{.schema}}.events where ctid = any (tids)); -- the changed rows have moved
+  end if;
+end $$;
+
 -- Releases the held events of these keys that no longer have to wait: makes them due, and returns their number. If skip_dead is true, they
 -- do not wait for DEAD events. If another session has locked such an event, release waits for the lock. That session may be a claim that
 -- only finds out that the event is held, and nobody else would release the event then.
@@ -356,6 +423,11 @@ declare
   dead uuid[];
   released integer := 0;
 begin
+  keys := array(select key from unnest(keys) as key cross join {{.schema}}.next_of_key(key, as_of, at_most => 1)
+                where waits_for = 'key' or skip_dead and waits_for = 'operator');
+  if keys = '{}' then
+    return 0;
+  end if;
   for round in 1..100 loop -- skips up to 5,000 DEAD events of each key; the next call continues
     select array_agg(id) filter (where is_next), array_agg(id) filter (where skip_dead and waits_for = 'operator') into held, dead
     from unnest(keys) as key

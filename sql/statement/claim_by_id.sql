@@ -2,8 +2,7 @@
 --   @claimed_by   the number of the relay, negative if it holds no presence lock
 --   @claim_id, @lease, @max_events, @max_bytes   the id, the duration and the limits of the claim
 --   @event_ids   the events
--- Returns a row for each changed event (fragment/claim_candidates.sql), or one without an event. Each row also has this column:
---   candidates   the number of events that were found and locked
+-- Returns a summary and the events (fragment/claim_result.sql). The summary has the columns of "checked".
 with candidates as materialized (
   select {{template "candidate_columns.sql"}}
   from only {{.schema}}.events
@@ -11,6 +10,7 @@ with candidates as materialized (
     and (waits_for = 'relay' or waits_for not in ('key', 'resume') and available_at <= now())
   limit @max_events
   for update skip locked
-), {{template "claim_candidates.sql" .}}
-select candidates, changed.*
-from counted left join changed on true
+), {{template "claim_candidates.sql" .}}, summary as materialized (
+  select * from checked
+)
+{{template "claim_result.sql"}}

@@ -5,8 +5,7 @@
 --   @suspects       true: claim only suspects (fragment/is_suspect.sql); false: leave them out
 --   @max_attempts   attempts after which an event is DEAD
 --   @skip_ids       events to leave out, because the database refuses to change their rows
--- Returns a row for each changed event (fragment/claim_candidates.sql), or one without an event. Each row also has these columns:
---   candidates      the number of events that were found and locked
+-- Returns a summary and the events (fragment/claim_result.sql). The summary has the columns of "checked", and:
 --   has_suspects    whether all other due events are taken, and suspects are left
 with candidates as materialized (
   select {{template "candidate_columns.sql"}}
@@ -17,12 +16,11 @@ with candidates as materialized (
   order by available_at, sequence
   limit @max_events
   for update skip locked
-), {{template "claim_candidates.sql" .}}
-select candidates,
-       candidates < @max_events and not @suspects and exists (
-         select from only {{.schema}}.events
-         where {{template "in_lane.sql" "@"}} and available_at <= now()
-    and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}}
-           and id <> all (@skip_ids::uuid[])) as has_suspects,
-       changed.*
-from counted left join changed on true
+), {{template "claim_candidates.sql" .}}, summary as materialized (
+  select *, candidates < @max_events and not @suspects and exists (
+    select from only {{.schema}}.events
+    where {{template "in_lane.sql" "@"}} and available_at <= now()
+      and status in ('PENDING', 'FAILED') and {{template "is_suspect.sql"}} and id <> all (@skip_ids::uuid[])) as has_suspects
+  from checked
+)
+{{template "claim_result.sql"}}

@@ -8,15 +8,13 @@
 --   @open_sequences, @open_times   for each of them: where to search if it has ended
 --   @due_within                 how far ahead to search for the next due event
 --   @skip_ids                   events to leave out, because the database refuses to change their rows
--- Returns a row for each changed event (fragment/claim_candidates.sql), or one without an event. Each row also has these columns:
---   candidates                  the number of events that were found and locked
+-- Returns a summary and the events (fragment/claim_result.sql). The summary has the columns of "checked", and:
 --   now                         when this statement began
---   snapshot                    which transactions had ended; only in the first row, because it can be long
+--   snapshot                    which transactions had ended
 --   above_xmax                  the number of transactions that have begun with an id at or above the snapshot's xmax
 --   last_sequence               the last value of the sequence
 --   oldest                      the lowest sequence number in events_new; null if there is none
---   lanes                       JSON, only in the first row: for each lane with events, the first one, and when the next unclaimed one is due
---   pauses                      the paused event types as one text; null if there is no pause
+--   lanes                       JSON: for each lane with events, the first one, and when the next unclaimed one is due
 --   has_paused_events           whether events wait for a resume; only checked if @start is 0
 with poll as materialized (
   select age(pg_snapshot_xmax(pg_current_snapshot())::xid) as above_xmax, -- first, because transactions that begin later do not count
@@ -45,10 +43,10 @@ with poll as materialized (
   order by sequence
   limit @max_events
   for update skip locked
-), {{template "claim_candidates.sql" .}}
-select (select candidates from counted), now(), case when row_number() over () = 1 then pg_current_snapshot()::text end as snapshot,
-       above_xmax, (select pg_sequence_last_value({{.sequence_literal}}::regclass)) as last_sequence,
-       oldest, case when row_number() over () = 1 then lanes end as lanes, (select types::text from paused) as pauses,
-       @start = 0 and exists (select from only {{.schema}}.events where waits_for = 'resume' and published_at is null) as has_paused_events,
-       changed.*
-from poll left join changed on true
+), {{template "claim_candidates.sql" .}}, summary as materialized (
+  select checked.*, now(), pg_current_snapshot()::text as snapshot, above_xmax, oldest, lanes,
+         pg_sequence_last_value({{.sequence_literal}}::regclass) as last_sequence,
+         @start = 0 and exists (select from only {{.schema}}.events where waits_for = 'resume' and published_at is null) as has_paused_events
+  from poll, checked
+)
+{{template "claim_result.sql"}}

@@ -3,8 +3,7 @@
 --   @claim_id, @claimed_by, @lease, @max_events, @max_bytes, @max_event_bytes, @start   as in claim_new.sql
 -- Returns a row for each claimed event.
 update only {{.schema}}.events
-set status = 'PUBLISHING', attempts = attempts + 1, claim_id = @claim_id::uuid, claimed_by = @claimed_by::int, claimed_at = now(),
-    claim_expires_at = clock_timestamp() + @lease::interval
+set {{template "claim_changes.sql"}}
 where ctid = any ((
   select array_agg(tid)
   from (select {{template "candidate_columns.sql"}}
@@ -16,5 +15,5 @@ where ctid = any ((
   having count(*) < @max_events and sum(bytes) <= least(@max_bytes::bigint, @max_event_bytes::bigint)
      and bool_and(available_at <= clock_timestamp()
                   and not exists (select from {{.schema}}.pauses p where p.event_type in ('', candidates.event_type))
-                  and case when ordering_key <> '' then {{.schema}}.must_wait(array[id], array[ordering_key::text]) = '{}' else true end))::tid[])
+                  and case when ordering_key <> '' then {{.schema}}.must_wait(array[id], array[ordering_key::text], sequence) = '{}' else true end))::tid[])
 returning {{template "event_columns.sql"}}, headers, payload

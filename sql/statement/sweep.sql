@@ -20,6 +20,6 @@ select ordering_key,
                                where waits_for = 'key' and published_at is null and waits_on = held.ordering_key limit @max_counted) counted)
        end as events,
        coalesce(oldest, now()) as oldest,
-       coalesce((select waits_for from {{.schema}}.next_of_key(ordering_key, now()) limit 1), 'nothing') as next_waits_for
+       coalesce((select waits_for from {{.schema}}.next_of_key(ordering_key, now(), at_most => 1)), 'nothing') as next_waits_for
 from held
 order by ordering_key
