@@ -28,7 +28,7 @@ import (
 // The zero value searches from the start. A copy stays valid, because the map is replaced and never changed.
 type frontier struct {
 	nextSequence     int64                      // sequence number from which the next claim searches
-	oldest           int64                      // lowest sequence number in the index of new events, which also contains them while they are claimed
+	oldest           int64                      // lowest sequence number in the index of new events, including claimed ones
 	claimedEnd       int64                      // new events with this or a higher sequence number are probably not claimed yet
 	due              lanePositions              // first position in each lane of the index of due events
 	openTransactions map[uint64]openTransaction // the transactions that may still be open, by their ids (xid)

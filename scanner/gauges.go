@@ -12,7 +12,7 @@ import (
 // Gauges are the Prometheus metrics whose values are read from the database.
 type Gauges struct {
 	Events                      map[event.Status]int64 // number of events by status; that of PUBLISHED is an estimate
-	OldestPendingAgeSeconds     *float64               // age of the oldest event that is due, and neither paused nor bulk; nil if there is none
+	OldestPendingAgeSeconds     *float64               // age of the oldest due event that is neither paused nor bulk; nil if there is none
 	OldestBulkAgeSeconds        *float64               // age of the oldest due event that waits for capacity; nil if there is none
 	OldestPauseAgeSeconds       *float64               // age of the oldest pause; nil if there is none
 	OldestTransactionAgeSeconds *float64               // age of the oldest open transaction; nil if the database role can't see any

@@ -9,8 +9,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// inFlight contains the events that this relay has claimed and not marked yet. If the table says that the relay has any other, the answer of
-// a claim or a mark was lost. Any goroutine may call the methods.
+// inFlight contains the events that this relay has claimed and not marked yet. If the table says that the relay has claimed another
+// event, a mark or the answer of a claim was lost. Any goroutine may call the methods.
 type inFlight struct {
 	mu       sync.Mutex
 	claimIDs map[uuid.UUID]uuid.UUID // by the id of the event

@@ -15,7 +15,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// ErrLeaseLost means that an event was not changed, because its lease had expired and another relay has taken it over.
+// ErrLeaseLost means that an event was not changed, because it was taken over and no longer belongs to the claim.
 var ErrLeaseLost = errors.New("lease lost")
 
 // Mark writes the outcomes of publishing to the table. The events may be from several claims. unmarked contains an error for each event
@@ -213,8 +213,8 @@ func (s *Scanner) MarkRefused(ctx context.Context) (published int, err error) {
 	}
 }
 
-// RetryWaiting makes the events that filter selects due now, and returns their number. It is called when RabbitMQ accepts messages for an
-// exchange and a routing key again, so that the events do not have to wait for the end of their delay.
+// RetryWaiting makes the events that filter selects due now, and returns their number. Call it when the publisher asks for events that
+// wait for a destination.
 func (s *Scanner) RetryWaiting(ctx context.Context, filter event.WaitingFilter) (int, error) {
 	count, err := exec(ctx, s.query, s.statements.RetryWaiting, namedArgs{"destination": filter.Destination, "max_events": filter.Limit})
 	if err != nil {

@@ -30,8 +30,8 @@ type PruneResult struct {
 }
 
 // Prune deletes the next PUBLISHED and DISCARDED events that are older than the retention, and returns how long to wait before the next
-// call. That is a moment while there are more, and a minute after the last ones. If there were none, it is a twentieth of the retention, but
-// at least a minute and at most an hour.
+// call. That is a moment while there are more, and a minute after the last ones. If there were none, it is a twentieth of the retention,
+// but at least a minute and at most an hour.
 func (s *Scanner) Prune(ctx context.Context) (result PruneResult, wait time.Duration, err error) {
 	idleInterval := min(max(s.opts.Retention/20, time.Minute), time.Hour)
 	if s.opts.Retention == 0 {

@@ -1,10 +1,9 @@
-// Package scanner reads and changes the outbox table for the relay: it claims events, writes the outcomes of publishing back, takes over
+// Package scanner reads and changes the outbox table for the relay: it claims events, marks them with their outcomes, takes over
 // the events of dead relays, and deletes old events. It does not send events to RabbitMQ, and does not decide when to poll the table.
 //
-// A claim reserves events for one relay until its lease expires. A relay can change a claimed event only while the event belongs to its
-// claim, so a relay whose lease has expired can no longer change it. Claims and outcomes are committed without waiting for the disk. If the
-// server crashes, the last of them may be lost, and these events are sent again. All times are those of the database's clock, unless a
-// comment says otherwise.
+// A claim reserves events for one relay until they are marked or taken over. A relay can change a claimed event only while the event
+// belongs to its claim. Claims and marks are committed without waiting for the disk. If the server crashes, the last of them may be lost,
+// and these events are sent again. All times are those of the database's clock, unless a comment says otherwise.
 package scanner
 
 import (
@@ -34,8 +33,9 @@ type Options struct {
 	BehindPooler      bool          // whether a pooler in transaction mode is between relay and server; pgbouncer is detected automatically
 }
 
-// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and the same holds for Prune, for Sweep,
-// TakeOver and MoveBookmarks. The other methods may be called by any goroutine. The Scanner starts no goroutine, but its connection pool does.
+// Scanner works on one outbox table. Only one goroutine at a time may call the Claim methods, and the same holds for each of Prune,
+// Sweep, TakeOver, ResumeEvents and MoveBookmarks. Any goroutine may call the other methods. The Scanner starts no goroutine, but its
+// connection pool does.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements

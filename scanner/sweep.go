@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// sweepSize is the maximum number of ordering keys that one call of Sweep checks.
+// sweepSize is the number of held events whose ordering keys one call of Sweep checks.
 const sweepSize = 200
 
 // sweep is the state of the passes of Sweep through the ordering keys that have held events.
@@ -42,8 +42,8 @@ type heldKey struct {
 	NextWaitsFor string
 }
 
-// Sweep is the fallback for Release. It checks the next few ordering keys that have held events, and releases events that wait for nothing,
-// because a relay has died before it could release them, or because somebody has deleted the event before them. It also counts held events
+// Sweep is the fallback for Release. It checks the next few ordering keys that have held events, and releases events that need not wait.
+// These remain if a relay dies before it can release them, or if somebody deletes the event before them. It also counts held events
 // for ReadGauges. more is false if it has reached the last key; the next call then begins with the first.
 func (s *Scanner) Sweep(ctx context.Context) (released int, more bool, err error) {
 	queryCtx, cancel := context.WithTimeout(ctx, statementTimeout)

@@ -16,11 +16,11 @@ import (
 
 const (
 	// maxAbsence is how long a relay's presence lock may be missing before the relay counts as dead. A relay with events in flight calls
-	// TakeOver each second. So in this time it reconnects, or says in its claims that it has no lock.
+	// TakeOver each second. So in this time it reconnects, or makes claimed_by negative to show that it has no lock.
 	maxAbsence = 1500 * time.Millisecond
 	// maxTakenOver is the maximum number of events that one call of TakeOver changes.
 	maxTakenOver = 2000
-	// maxSearchedDue is the number of events in each lane among which it searches. Claims take the first ones, so later ones are not claimed.
+	// maxSearchedDue is the number of events that TakeOver searches in each lane. That is enough, because claims take the first ones.
 	maxSearchedDue = 10_000
 )
 
@@ -55,7 +55,7 @@ func (r *claimedRow) event() ClaimedEvent { return ClaimedEvent{r.ID.Bytes, r.Cl
 
 // TakeOver makes up to 2,000 claimed events due again that no relay works on:
 //   - those of a relay that has had no session in all calls of the last 1.5 s
-//   - those of this relay that it does not have in flight, because the answer of a claim or a mark was lost
+//   - those of this relay that it does not have in flight, because a mark or the answer of a claim was lost
 //   - those whose lease has expired, if expireLeases is true
 //
 // Call it each second while events are claimed, from one goroutine at a time. It fails if the database is read-only. The result is valid
@@ -92,8 +92,8 @@ func (s *Scanner) TakeOver(ctx context.Context, expireLeases bool) (Takeover, er
 	return result, nil
 }
 
-// findClaimed returns the claimed events of all relays. Behind a pooler it may find that this relay has lost its presence lock together with
-// its listener. Then it renews the relay's claims, so that they say so.
+// findClaimed returns the claimed events of all relays. Behind a pooler it may find that this relay has lost its presence lock together
+// with its listener. Then it renews the relay's leases, which makes claimed_by negative, so that others do not take the relay for dead.
 func (s *Scanner) findClaimed(ctx context.Context) ([]claimedRow, error) {
 	f, lockedAt := s.sharedFrontier.Load(), s.presence.lockedAt.Load()
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)

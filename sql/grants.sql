@@ -22,7 +22,7 @@ grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, ro
   on outbox.events to outbox_writer;
 grant execute on function outbox.uuid_v7, outbox.enqueue to outbox_writer;
 
--- For the relay. It claims events and writes the outcomes back (select, update), and it prunes (delete). It reads the sequence to find out
+-- For the relay. It claims and marks events (select, update), and it prunes (delete). It reads the sequence to find out
 -- where the next claim has to start.
 grant usage on schema outbox to outbox_relay;
 grant select, update, delete on outbox.events to outbox_relay;
@@ -33,8 +33,8 @@ grant select, insert, update, delete on outbox.bookmarks to outbox_relay;
 grant execute on function outbox.extend_timeline, outbox.search_start, outbox.next_of_key, outbox.must_wait, outbox.fail_unchanged, outbox.triage, outbox.release
   to outbox_relay;
 
--- For people on call. They may read events, insert a test event, and redeliver or discard events with functions that run with the rights of
--- the schema's owner.
+-- For people on call. They may read events and insert a test event. They redeliver, discard, pause and resume with functions that run with
+-- the rights of the schema's owner.
 grant usage on schema outbox to outbox_operator;
 grant select on outbox.events to outbox_operator;
 grant select on sequence outbox.events_sequence_seq to outbox_operator;

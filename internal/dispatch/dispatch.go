@@ -96,7 +96,7 @@ func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 	return wakeUp{reason: ReasonReconnect}
 }
 
-// poll claims and publishes new events, and then retries and scheduled events that are due. It returns the claim of the new events.
+// poll claims and publishes new events, and then the due events of each lane. It returns the claim of the new events.
 func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
 	began := time.Now()
 	fullScan := d.schedule.fullScanDue(began)

@@ -9,7 +9,7 @@ import (
 // never is the wait of a job that runs only when it is woken.
 const never = time.Duration(math.MaxInt64)
 
-// resumeEvents makes the events due whose pause has ended. After each step it pauses for twice as long as the step took, to leave the
+// resumeEvents makes the events due whose pause has ended. After each step it waits for twice as long as the step took, to leave the
 // database time for live events.
 func (r *Relay) resumeEvents(ctx context.Context) time.Duration {
 	for {

@@ -60,7 +60,7 @@ func (r *Relay) retryRefused(ctx context.Context) {
 
 // excludeUnmarked handles the events in unmarked, whose outcome Mark could not write. It sets their status in marks to PUBLISHING,
 // so that they are not counted as published. Another relay or MarkRefused will write their outcome. excludeUnmarked returns the number of
-// events that another relay has taken over, because their lease had expired.
+// events that another relay has taken over.
 //
 // leasesHeld means that no lease can have expired. If Mark reports a lost lease nevertheless, an earlier call has already written the
 // outcome, and only its answer was lost. So excludeUnmarked treats the event as marked.

@@ -1,4 +1,4 @@
-// Package dispatch contains the dispatcher, which moves events from the outbox table to RabbitMQ. The package decides when to poll the table,
+// Package dispatch contains the dispatcher, which moves events from the outbox table to RabbitMQ. It decides when to poll the table,
 // how many events may be in flight, what each outcome means for an event, and how to shut down. It contains neither SQL nor AMQP: it
 // reaches PostgreSQL through Table and the interface Listener, and RabbitMQ through the interface Broker.
 //
@@ -8,7 +8,7 @@
 //	awaitConfirms waits for the outcomes of a batch; there is a goroutine for each batch
 //	mark          writes the outcomes of one or more batches to the table, in one statement
 //	periodic.Run  has a goroutine for each periodic job (jobs.go)
-//	retryWaiting  makes events due as soon as their queue accepts messages again
+//	retryWaiting  makes events due that wait for a destination, when the publisher asks for them
 //	releaseHeld   makes events due as soon as the earlier events with the same ordering key are finished
 //
 // The type window limits the number and the size of the events in flight. If the limit is reached, dispatch waits. Only events with the
@@ -21,6 +21,7 @@
 //	sleep    to wait until a writer notifies the relay or the scan interval is over; writers do not notify a relay that is awake
 //	doorbell the notification with which a writer wakes a sleeping relay (docs/design.md)
 //	frontier the sequence number up to which the relay has polled the table (docs/design.md)
+//	lane     a group of due events with its own share of the window (scanner.Lane)
 //	suspect  an event that may have crashed the relays that claimed it before
 package dispatch
 
@@ -85,8 +86,8 @@ type Broker interface {
 	Publish(ctx context.Context, events []event.Event) Await
 }
 
-// Listener receives the notifications with which writers wake the relay when they insert events. While the relay
-// sleeps, it also holds a lock in PostgreSQL that makes writers notify. Without this lock they do not, because notifications slow them down.
+// Listener receives the notifications with which writers wake the relay when they insert events. While the relay sleeps, it also holds a
+// lock in PostgreSQL that makes writers notify. Without this lock they do not, because notifications slow them down.
 type Listener interface {
 	Notified() <-chan struct{}              // receives a value when a writer or another relay has notified this one
 	Reconnected() <-chan struct{}           // receives a value when the listener has reconnected; notifications may have been lost
@@ -113,8 +114,7 @@ type Options struct {
 	Logger           *slog.Logger
 	Metrics          *Metrics
 
-	// RetryRequests receives a filter when a destination accepts messages again. The filter selects the events that wait for this destination.
-	// The channel may be nil.
+	// RetryRequests receives a filter when the publisher asks for events that wait for a destination. It may be nil.
 	RetryRequests <-chan event.WaitingFilter
 
 	// Trace is called for each attempt whose outcome was written to the table, always by the same goroutine. It returns the id of the

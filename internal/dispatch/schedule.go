@@ -50,7 +50,7 @@ type schedule struct {
 	polledAt     time.Time     // when the last poll started
 	followUpAt   time.Time     // when a poll has to follow the claims that were made without one; zero if there were none
 	nextFullScan time.Time     // when the next full scan is due
-	nextDue      time.Time     // when the next retry or scheduled event is due; zero if there is none
+	nextDue      time.Time     // when the next event of any lane is due; zero if there is none
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
 
 	busy           bool                  // whether the relay polls all the time, because there are many events
@@ -69,7 +69,7 @@ func (s *schedule) recordFullScan(startedAt time.Time, duration time.Duration) {
 	s.nextFullScan = startedAt.Add(max(s.scanInterval, min(fullScanIntervalFactor*duration, maxFullScanInterval).Truncate(s.scanInterval)))
 }
 
-// hasDueEvents reports whether a retry or a scheduled event is due.
+// hasDueEvents reports whether an event of any lane is due.
 func (s *schedule) hasDueEvents(now time.Time) bool {
 	return !s.nextDue.IsZero() && !now.Before(s.nextDue)
 }

@@ -15,8 +15,8 @@ import (
 // claims of another relay.
 const checksAfterClaims = 3
 
-// takeoverJob returns the job that takes over events that no relay works on. It rests until a poll shows that events may be claimed. Then it
-// checks the claims once a second, until there are none.
+// takeoverJob returns the job that takes over events that no relay works on. It rests until a poll shows that events may be claimed.
+// Then it checks the claims once a second, until there are none.
 func (r *Relay) takeoverJob() periodic.Job {
 	// An outage may have ended just before this relay started, so the others get the time for one renewal.
 	guard := takeoverGuard{lease: r.opts.Lease, lastWriteAt: time.Now(), recoveredAt: time.Now().Add(-r.renewInterval())}
@@ -85,7 +85,7 @@ func (r *Relay) recordTakeover(ctx context.Context, events []scanner.TakenEvent)
 
 // takeoverGuard decides whether the relay may take over events whose lease has expired. Usually an expired lease means that its relay has
 // died. But while the database is down or read-only, living relays can't renew their leases either. So after an outage takeoverGuard
-// forbids takeovers for half of the lease. In that time each living relay renews its leases, because it does so every quarter of the lease.
+// forbids such takeovers for half a lease. In that time each living relay renews its leases, because it does so every quarter of the lease.
 // The same happens if only this relay could not reach the database, because a relay does not know whether the others could. And it
 // happens if the relay was idle for so long that it may have missed an outage.
 type takeoverGuard struct {
@@ -111,8 +111,7 @@ func (g *takeoverGuard) isDownAt(now time.Time) bool {
 	return !g.lastWriteAt.IsZero() && now.Sub(g.lastWriteAt) > g.lease/2
 }
 
-// isAllowed reports whether the relay may take over events now. It returns false during an outage and for half a lease afterwards, because
-// then an expired lease does not mean that its relay has died.
+// isAllowed reports whether the relay may now take over events whose lease has expired.
 func (g *takeoverGuard) isAllowed() bool {
 	now := time.Now()
 	return !g.isDownAt(now) && now.Sub(g.recoveredAt) >= g.lease/2

@@ -132,8 +132,8 @@ func (w *window) remove(b *batch) {
 	signal(w.removed)
 }
 
-// updateGauge sets gauge to the number of events in flight. It does so under the lock, because a concurrent call could otherwise replace the
-// number with an older one.
+// updateGauge sets gauge to the number of events in flight. It does so under the lock, because a concurrent call could otherwise replace
+// the number with an older one.
 func (w *window) updateGauge(gauge prometheus.Gauge) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

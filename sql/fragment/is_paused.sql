@@ -1,2 +1,2 @@
-{{- /* Whether a pause applies to an event. It need not wait for a resume yet, because relays claim nothing while RabbitMQ is away. */ -}}
+{{- /* Whether a pause applies to an event. waits_for does not tell, because it changes only when a claim meets the event. */ -}}
 (array(select p.event_type from {{.schema}}.pauses p) && array['', event_type::text])

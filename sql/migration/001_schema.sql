@@ -155,8 +155,8 @@ create index events_finished on {{.schema}}.events (finished_at, sequence) where
 -- Lets scheduled and bulk events wait apart from the start, so that a million of them are not in the way of new events. If triggers are
 -- disabled, the first claim that meets a scheduled event moves it, and bulk has no effect.
 --
--- An event that is due within {{.clock_tolerance}} stays new, and keeps its
--- place among the events of its ordering key, because a producer's "now" may be that far ahead of the database's.
+-- An event that is due within {{.clock_tolerance}} stays new, and keeps its place among the events of its ordering key, because a
+-- producer's "now" may be that far ahead of the database's.
 create function {{.schema}}.schedule() returns trigger language plpgsql as $$
 begin
   if new.waits_for operator(pg_catalog.<>) 'relay' then -- the row comes from a dump
@@ -452,8 +452,8 @@ end $$;
 
 -- ==== Operators ====
 --
--- Functions for people on call, who redeliver events (send them again) or discard them. They need no privilege to change the table, because
--- the functions run with the rights of the schema's owner. Each change is recorded in the table audit, with the user and the reason.
+-- Functions for people on call, who redeliver events (send them again), discard, pause and resume them. They need no privilege to change
+-- the tables, because the functions run with the rights of the schema's owner. The table audit records each change, with user and reason.
 
 create table {{.schema}}.audit (
   id        bigint      not null generated always as identity primary key,
@@ -508,8 +508,8 @@ as $$ select pg_notify({{.schema_literal}}, '') where pg_notification_queue_usag
 
 -- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
 -- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
--- again. This works for events that are PUBLISHED, FAILED or DEAD, and for events that a producer has scheduled for 'infinity', but not for events
--- that wait for an earlier one with the same ordering_key. Returns one row for each event: whether it will be sent, and if not, why.
+-- again. This works for events that are PUBLISHED, FAILED or DEAD, and for events that a producer has scheduled for 'infinity', but not for
+-- held events. Returns one row for each event: whether it will be sent, and if not, why.
 create function {{.schema}}.redeliver(
   ids     uuid[],
   reason  text,
@@ -648,7 +648,8 @@ begin
   return true;
 end $$;
 
--- Ends the pause of one type, or that of the whole outbox if event_type is null. Other pauses remain. Returns false if there is no such pause.
+-- Ends the pause of one type, or that of the whole outbox if event_type is null. Other pauses remain. Returns false if there is no such
+-- pause.
 create function {{.schema}}.resume(event_type text, reason text, os_user text default null) returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$

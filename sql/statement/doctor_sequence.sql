@@ -1,7 +1,8 @@
 -- Looks for an event whose sequence number the sequence has not reached yet. No index has all events in the order of these numbers. So the
--- statement reads the ends of the indexes, and one finished event for each of 40 times, because events that were inserted after the sequence
--- went back are soon at the ends.
---   @checked   the column next of an earlier result that found no such event, or 0. If the sequence has not fallen below it, no event is read.
+-- statement reads the ends of the indexes, and one finished event for each of 40 times, because events that were inserted after the
+-- sequence went back are soon at the ends.
+--   @checked   the column next of an earlier result that found no such event, or 0. If the sequence has not fallen below it,
+--              no event is read.
 -- Returns one row:
 --   next      the number of the next event
 --   highest   the highest number that was found; 0 if none was found

@@ -14,5 +14,5 @@ from ((select id, status, claim_id, claim_expires_at, claimed_by from only {{.sc
          where {{template "in_lane.sql" "l."}} and available_at <= now()
          order by available_at, sequence limit @max_searched) due)) waiting
 where status = 'PUBLISHING'
-  -- Fails if the database is read-only. Then nobody can renew a lease, so that its end means nothing.
+  -- Fails if the database is read-only. Then nobody can renew a lease, so an expired one does not mean that its relay has died.
   and not exists (select from only {{.schema}}.events where false for update)

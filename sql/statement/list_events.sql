@@ -2,7 +2,7 @@
 --   @newest_first   whether the newest event comes first
 --   @after_id       the last id of the previous page; null for the first page
 --   @max_events     the size of the page
---   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   the filter (fragment/filter.sql)
+--   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   see fragment/filter.sql
 --   @lowest_id, @highest_id   the range of ids that can match the filter
 select {{template "summary_columns.sql" .}}
 from (

@@ -4,7 +4,7 @@
 --   @newest_first     whether the newest event comes first
 --   @after_sequence   the last sequence number of the previous page; null for the first page
 --   @max_events       the size of the page
---   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   the filter (fragment/filter.sql)
+--   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   see fragment/filter.sql
 select {{template "summary_columns.sql" .}}
 from (
   (select * from only {{.schema}}.events e

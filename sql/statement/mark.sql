@@ -1,6 +1,5 @@
 -- Marks events: writes the outcomes of publishing to the table. The events may be from several claims. An event does not change if it no
--- longer belongs to the given claim, because its lease has expired and another relay has taken it over. Marking an event as PUBLISHED twice
--- is harmless.
+-- longer belongs to the given claim, because it was taken over. Marking an event as PUBLISHED twice is harmless.
 -- All parameters except the name of the relay are arrays with one element for each event:
 --   @event_ids
 --   @claim_ids       the claims that the events belong to

@@ -2,7 +2,7 @@
 --   @unpublished_only   true: search only the indexes of unpublished events, because no PUBLISHED event can match the filter
 --   @event_ids          the events to count; null: all that match the filter
 --   @max_groups         maximum number of groups
---   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   the filter (fragment/filter.sql)
+--   @statuses, @event_type, @aggregate_type, @aggregate_id, @ordering_key, @outcome, @error, @since, @until   see fragment/filter.sql
 --   @lowest_id, @highest_id   the range of ids that can match the filter
 -- Returns one row for each group (admin.PreviewGroup). The columns total_* are about all events, also if there are more groups.
 select e.event_type as type, e.status, count(*) as count, min(e.created_at) as oldest, max(e.created_at) as newest,

@@ -1,5 +1,5 @@
--- Returns the relays that are connected to this database for this schema. The application_name of their sessions ends with the relay's name.
--- There is one row for each (admin.ConnectedRelay).
+-- Returns the relays that are connected to this database for this schema. The application_name of their sessions ends with the relay's
+-- name. There is one row for each (admin.ConnectedRelay).
 select c.name, c.since as connected_at, c.sessions, c.role,
        extract(epoch from clock_timestamp() - r.reported_at)::float8 as report_age_seconds, r.report
 from (select substr(application_name, length({{.application_name_literal}}) + 1) as name, min(backend_start) as since, count(*) as sessions,
