@@ -16,6 +16,7 @@ type presence struct {
 	wasLocked     atomic.Bool               // whether a session has ever taken the lock
 	lockedAt      atomic.Pointer[time.Time] // when a session last took the lock; nil if no session holds it, as far as is known
 	reconnectedAt atomic.Pointer[time.Time] // when a session last took the lock after it was lost; nil if never
+	readOnlyAt    atomic.Pointer[time.Time] // when the database was last found read-only, by the relay's clock; nil if never
 }
 
 // claimedBy returns the value for the column claimed_by. It is negative without the lock, so that other relays wait for the lease.

@@ -3,6 +3,7 @@ package scanner
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -53,6 +54,7 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	// If the server has become a standby, it refuses to write, but keeps its connections. Close them, because new connections lead to the
 	// primary.
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
+		s.presence.readOnlyAt.Store(new(time.Now()))
 		s.pool.Reset()
 	}
 	if conn.Conn().IsClosed() && ctx.Err() == nil {

@@ -152,8 +152,12 @@ func (s *Scanner) takeOverArgs(rows []claimedRow) namedArgs {
 	for i, r := range rows {
 		ids[i], claimIDs[i], expires[i], areLost[i] = r.ID, r.ClaimID, r.ClaimExpiresAt, r.isLost
 	}
+	var sinceReadOnly *time.Duration
+	if at := s.presence.readOnlyAt.Load(); at != nil {
+		sinceReadOnly = new(time.Since(*at))
+	}
 	return namedArgs{
 		"event_ids": ids, "claim_ids": claimIDs, "expires": expires, "are_lost": areLost,
-		"reconnected_at": s.presence.reconnectedAt.Load(), "max_attempts": s.opts.MaxAttempts,
+		"reconnected_at": s.presence.reconnectedAt.Load(), "since_read_only": sinceReadOnly, "max_attempts": s.opts.MaxAttempts,
 	}
 }

@@ -76,3 +76,33 @@ func TestTakeoverFailsWhileTheDatabaseIsReadOnly(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+func TestTakeoverAfterAReadOnlyOutageCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	stopped, survivor := table.connectedScanner(), table.connectedScanner()
+	table.insert(1, "attempts", "19", "lease_expiries", "1")
+	table.claimNew(stopped, plenty)
+	table.claimNew(survivor, plenty)
+	listener, err := survivor.pool.Acquire(t.Context()) // keeps the presence lock during the outage
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Release()
+	alter := "alter database " + one[string](table, "select quote_ident(current_database())")
+	table.exec(alter + " set default_transaction_read_only = on")
+	survivor.pool.Reset()
+	if _, err := survivor.TakeOver(t.Context(), false); err == nil {
+		t.Fatal("the database is not read-only")
+	}
+	stopped.pool.Close()
+	table.exec(alter + " reset default_transaction_read_only")
+	var result Takeover
+	table.eventually("it is taken over", func() bool {
+		result, _ = survivor.TakeOver(t.Context(), false)
+		return len(result.Events) > 0
+	})
+	if e := result.Events[0]; e.Status != event.Pending || e.Attempts != 19 {
+		t.Errorf("taken over as %+v", e)
+	}
+}

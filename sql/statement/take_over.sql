@@ -5,12 +5,14 @@
 --   @claim_ids, @expires   for each event: its claim and the end of its lease; if either has changed, the event is left alone
 --   @are_lost              for each event: whether this relay has claimed it, and the claim's answer or the mark was lost
 --   @reconnected_at        when this relay last came back after it had lost all its sessions; null if never
+--   @since_read_only       time since this relay last found the database read-only; null if never
 --   @max_attempts          attempts after which an event is DEAD
 -- Returns the id, event_type, aggregate_id, attempts and new status of each event.
 with last_outage as (
   -- PostgreSQL resets its statistics when it recovers from a crash. A time may be in the future if the clock was set back.
   select max(ended_at) as ended_at
-  from unnest(array[@reconnected_at::timestamptz, pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time()]) ended_at
+  from unnest(array[@reconnected_at::timestamptz, now() - @since_read_only::interval,
+                    pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time()]) ended_at
   where ended_at <= now()
 ), abandoned as materialized (
   select e.ctid as tid,
