@@ -9,10 +9,9 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
-// jobs returns the periodic jobs that end as soon as the relay begins to stop. Run adds renewJob, which has to last longer.
+// jobs returns the periodic jobs that end as soon as the relay begins to stop.
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
-		r.takeoverJob(),
 		r.sweepJob(),
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
@@ -23,6 +22,10 @@ func (r *Relay) jobs() []periodic.Job {
 		r.idleJob(),
 	}
 }
+
+// leaseJobs returns the periodic jobs that run until the last event is marked. takeoverJob is one of them, because its statement also
+// replaces lost sessions, without which other relays would take this one for dead.
+func (r *Relay) leaseJobs() []periodic.Job { return []periodic.Job{r.renewJob(), r.takeoverJob()} }
 
 // pruneJob returns the job that deletes old events.
 func (r *Relay) pruneJob() periodic.Job {

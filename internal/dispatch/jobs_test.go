@@ -40,7 +40,7 @@ func TestNoTakeoverWhileTheDatabaseIsReadOnly(t *testing.T) {
 		f := &fakes{hasClaims: true}
 		r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.DiscardHandler)}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
-		go periodic.Run(ctx, r.jobs()...)
+		go periodic.Run(ctx, append(r.jobs(), r.leaseJobs()...)...)
 		signal(r.mayHaveClaims)
 		takeovers := func(during time.Duration) (n int) {
 			f.locked(func() { n = f.takeovers })
@@ -75,7 +75,7 @@ func TestFailedTakeoversAreLogged(t *testing.T) {
 		f := &fakes{expireErr: errors.New("permission denied")}
 		r := New(Options{Lease: time.Minute, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
-		go periodic.Run(ctx, r.jobs()...)
+		go periodic.Run(ctx, append(r.jobs(), r.leaseJobs()...)...)
 		signal(r.mayHaveClaims)
 		time.Sleep(5 * time.Minute)
 		cancel()

@@ -191,7 +191,7 @@ func (r *Relay) Run(ctx context.Context) (unmarked int) {
 	inFlightCtx, allMarked := context.WithCancel(markCtx)
 	var goroutines sync.WaitGroup
 	goroutines.Go(func() { periodic.Run(ctx, r.jobs()...) })
-	goroutines.Go(func() { periodic.Run(inFlightCtx, r.renewJob()) })
+	goroutines.Go(func() { periodic.Run(inFlightCtx, r.leaseJobs()...) })
 	goroutines.Go(func() { r.retryWaiting(inFlightCtx) })
 	goroutines.Go(func() { r.releaseHeld(inFlightCtx) })
 	goroutines.Go(func() { dispatcher.dispatch(ctx, confirmCtx) })

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 func TestNoTakeoverRightAfterADatabaseOutage(t *testing.T) {
@@ -58,5 +60,16 @@ func TestClaimsAreCheckedOnlyWhileThereAreAny(t *testing.T) {
 			})
 		}
 		stop()
+	})
+}
+
+func TestClaimsAreCheckedWhileTheRelayStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), pending: make([]event.Event, 1), mute: true, hasClaims: true}
+		stop := run(t, f)
+		synctest.Wait()
+		if took, _ := stop(); f.checks != 15 {
+			t.Errorf("%d checks in %s, want 15", f.checks, took)
+		}
 	})
 }
