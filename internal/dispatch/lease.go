@@ -48,7 +48,7 @@ func (r *Relay) renewLeases(ctx context.Context) {
 	defer cancel()
 	switch err := r.table.Leases.RenewLeases(renewCtx, events); {
 	case err == nil:
-		r.window.recordRenewal(batches, began, r.opts.Lease)
+		r.window.recordRenewal(batches, began)
 		r.outage.recordSuccess(operation)
 	case ctx.Err() == nil:
 		r.outage.recordFailure(operation, err)

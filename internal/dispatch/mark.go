@@ -69,13 +69,12 @@ func (r *Relay) markBatches(ctx context.Context, batches []*batch, markRetry *op
 			marks = append(marks, s)
 		}
 	}
-	for isRepeated := false; ; isRepeated = true {
+	for {
 		unmarked, err := r.table.Outbox.Mark(ctx, marks)
 		if err == nil {
 			failpoint.Here("marked")
 			markRetry.recordSuccess()
-			leasesHeld := isRepeated && r.window.allLeasesHeld(batches, r.opts.Lease)
-			r.recordMarked(batches, marks, excludeUnmarked(marks, unmarked, leasesHeld))
+			r.recordMarked(batches, marks, excludeUnmarked(marks, unmarked))
 			break
 		}
 		if !markRetry.waitAfterFailure(ctx, err) {

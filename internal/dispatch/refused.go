@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 
 	"github.com/google/uuid"
 
@@ -61,13 +60,7 @@ func (r *Relay) retryRefused(ctx context.Context) {
 // excludeUnmarked handles the events in unmarked, whose outcome Mark could not write. It sets their status in marks to PUBLISHING,
 // so that they are not counted as published. Another relay or MarkRefused will write their outcome. excludeUnmarked returns the number of
 // events that another relay has taken over.
-//
-// leasesHeld means that no lease can have expired. If Mark reports a lost lease nevertheless, an earlier call has already written the
-// outcome, and only its answer was lost. So excludeUnmarked treats the event as marked.
-func excludeUnmarked(marks []event.Mark, unmarked map[uuid.UUID]error, leasesHeld bool) (lost int) {
-	if leasesHeld {
-		maps.DeleteFunc(unmarked, func(_ uuid.UUID, err error) bool { return errors.Is(err, scanner.ErrLeaseLost) })
-	}
+func excludeUnmarked(marks []event.Mark, unmarked map[uuid.UUID]error) (lost int) {
 	if len(unmarked) == 0 {
 		return 0
 	}

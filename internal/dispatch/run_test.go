@@ -249,10 +249,9 @@ func TestMarkingIsRetriedUntilTheDatabaseWorks(t *testing.T) {
 	})
 }
 
-// If events can't be marked after a short outage, an earlier try has marked them, and its answer was lost. After an outage that is longer
-// than the lease, another relay may have taken them over.
-func TestLeaseIsLostOnlyAfterItHasEnded(t *testing.T) {
-	for away, want := range map[time.Duration]bool{10 * time.Second: false, 50 * time.Second: false, 5 * time.Minute: true} {
+// A relay without a session is taken over long before its lease ends.
+func TestLostLeaseIsLoggedAfterAnOutageOfAnyLength(t *testing.T) {
+	for _, away := range []time.Duration{2 * time.Second, 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			f := &fakes{markErr: errors.New("away"), lost: 1}
@@ -270,8 +269,8 @@ func TestLeaseIsLostOnlyAfterItHasEnded(t *testing.T) {
 			r.markBatches(ctx, []*batch{sent}, r.newRetry("marking"))
 			cancel()
 			synctest.Wait()
-			if said := strings.Contains(log.String(), "lease lost"); said != want {
-				t.Errorf("away for %s: lease lost %t, want %t\n%s", away, said, want, log.String())
+			if !strings.Contains(log.String(), "lease lost") {
+				t.Errorf("away for %s: no lost lease in the log:\n%s", away, log.String())
 			}
 		})
 	}

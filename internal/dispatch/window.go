@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -153,23 +152,13 @@ func (w *window) batchesWithLeaseOlderThan(age time.Duration) []*batch {
 	return old
 }
 
-// recordRenewal records that the leases of batches were renewed at the given time. It skips leases that had expired before, because another
-// relay may have taken over their events.
-func (w *window) recordRenewal(batches []*batch, at time.Time, lease time.Duration) {
+// recordRenewal records that the leases of batches were renewed at the given time.
+func (w *window) recordRenewal(batches []*batch, at time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, b := range batches {
-		if time.Since(b.leaseRenewedAt) < lease {
-			b.leaseRenewedAt = at
-		}
+		b.leaseRenewedAt = at
 	}
-}
-
-// allLeasesHeld reports whether no lease of batches has expired, so that no other relay can have taken over their events.
-func (w *window) allLeasesHeld(batches []*batch, lease time.Duration) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return !slices.ContainsFunc(batches, func(b *batch) bool { return time.Since(b.leaseRenewedAt) >= lease })
 }
 
 // size returns the size of all payloads and headers in the batch, in bytes.

@@ -85,7 +85,6 @@ func TestFullWindowBlocks(t *testing.T) {
 
 func TestLeasesOlderThan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const lease = 3 * time.Minute
 		w := newWindow(10, 1000)
 		old := batchOf(1, 1)
 		w.add(old)
@@ -96,7 +95,7 @@ func TestLeasesOlderThan(t *testing.T) {
 				t.Errorf("old leases: %+v", leases)
 			}
 		}
-		w.recordRenewal([]*batch{old}, time.Now(), lease)
+		w.recordRenewal([]*batch{old}, time.Now())
 		if again := w.batchesWithLeaseOlderThan(time.Minute); len(again) != 0 {
 			t.Errorf("old leases just after they were renewed: %+v", again)
 		}
