@@ -3,6 +3,7 @@ package connection
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,12 @@ type host struct {
 	port uint16
 }
 
+// server is a host that has answered.
+type server struct {
+	host      host
+	startedAt string // when PostgreSQL started; the same for hosts that lead to one server, such as two poolers
+}
+
 // Connect is like [pgx.ConnectConfig], but if config has several hosts, one that does not answer delays the next only for half a second.
 func Connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	if hosts := listHosts(&config.Config); len(hosts) > 1 {
@@ -30,7 +37,7 @@ func Connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 			return nil, err
 		}
 		config = config.Copy()
-		keepHost(&config.Config, found)
+		keepHost(&config.Config, found.host)
 	}
 	return pgx.ConnectConfig(ctx, config)
 }
@@ -56,18 +63,24 @@ func keepHost(c *pgconn.Config, h host) {
 // findHost returns the first host that accepts a connection and matches target_session_attrs. It tries the next host as soon as one has
 // failed, or after hostInterval. It returns an error when all have failed. Until then it repeats failed attempts, because a standby may
 // be promoted while the old primary does not answer.
-func findHost(ctx context.Context, c *pgconn.Config, hosts []host) (host, error) {
+func findHost(ctx context.Context, c *pgconn.Config, hosts []host) (server, error) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	type result struct {
-		index int
-		err   error
+		index     int
+		startedAt string
+		err       error
 	}
 	results := make(chan result, len(hosts)) // never full, because each host has one attempt at a time
-	try := func(i int) { attempts.Go(func() { results <- result{i, tryHost(ctx, c, hosts[i])} }) }
+	try := func(i int) {
+		attempts.Go(func() {
+			startedAt, err := tryHost(ctx, c, hosts[i])
+			results <- result{i, startedAt, err}
+		})
+	}
 	tick := time.NewTicker(hostInterval)
 	defer tick.Stop()
 	errs := make(hostErrors, len(hosts))
@@ -79,7 +92,7 @@ func findHost(ctx context.Context, c *pgconn.Config, hosts []host) (host, error)
 		select {
 		case r := <-results:
 			if r.err == nil {
-				return hosts[r.index], nil
+				return server{hosts[r.index], r.startedAt}, nil
 			}
 			errs[r.index] = r.err
 			if pgErr, ok := errors.AsType[*pgconn.PgError](r.err); !ok || pgErr.Code != "28P01" { // invalid_password
@@ -92,19 +105,26 @@ func findHost(ctx context.Context, c *pgconn.Config, hosts []host) (host, error)
 			toRepeat = nil
 		}
 	}
-	return host{}, errs
+	return server{}, errs
 }
 
-// tryHost opens a connection to one host of c, and closes it. The connection can't be kept, because a pool opens its own.
-func tryHost(ctx context.Context, c *pgconn.Config, h host) error {
+// tryHost asks one host of c when its server started. The connection can't be kept, because a pool opens its own.
+func tryHost(ctx context.Context, c *pgconn.Config, h host) (startedAt string, err error) {
 	c = c.Copy()
 	c.AfterConnect, c.OnNotification = nil, nil
 	keepHost(c, h)
 	conn, err := pgconn.ConnectConfig(ctx, c)
-	if err == nil {
-		_ = conn.Close(ctx)
+	if err != nil {
+		return "", err
 	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	defer func() { _ = conn.Close(ctx) }()
+	results, err := conn.Exec(ctx, "select extract(epoch from pg_catalog.pg_postmaster_start_time())").ReadAll()
+	if err != nil {
+		return "", fmt.Errorf("reading the start time of %s: %w", h.name, err)
+	}
+	return string(results[0].Rows[0][0]), nil
 }
 
 // hostErrors contains the connection error of each host.

@@ -17,14 +17,15 @@ import (
 
 var errPrimaryChanged = errors.New("another host of the URL has become the primary")
 
-// Primary remembers which host of a URL accepts writes. If that changes, it closes all connections to the previous host, because they
-// would hang until their timeouts if this host is frozen. With a single host it does nothing. Any goroutine may call Check.
+// Primary remembers which host of a URL accepts writes. If another server takes that role, it closes all connections to the previous
+// host, because they would hang until their timeouts if this host is frozen. If the new host leads to the same server, they stay open
+// until one of them stalls. With a single host it does nothing. Any goroutine may call Check.
 type Primary struct {
 	config *pgxpool.Config
 
 	mu      sync.Mutex
-	host    host             // zero before the first connection
-	sockets map[*socket]bool // the open connections to host
+	server                   // zero before the first connection
+	sockets map[*socket]bool // the open connections
 }
 
 // FollowPrimary changes config so that its connections lead to the host that accepts writes, also those of later copies of config.
@@ -43,13 +44,19 @@ func FollowPrimary(config *pgxpool.Config) *Primary {
 }
 
 // Check looks for a new primary if a statement has had no answer for half a second. Otherwise it sends nothing. A statement that is only
-// slow is not interrupted.
+// slow is not interrupted, unless its host has been replaced.
 func (p *Primary) Check(ctx context.Context) {
 	p.mu.Lock()
 	sockets := slices.Collect(maps.Keys(p.sockets))
 	p.mu.Unlock()
-	if slices.ContainsFunc(sockets, (*socket).isStalled) {
-		_ = p.config.BeforeConnect(ctx, p.config.ConnConfig.Copy()) // if there is no primary, the statement's timeout reports the outage
+	if !slices.ContainsFunc(sockets, (*socket).isStalled) {
+		return
+	}
+	_ = p.config.BeforeConnect(ctx, p.config.ConnConfig.Copy()) // if there is no primary, the statement's timeout reports the outage
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if slices.ContainsFunc(sockets, func(s *socket) bool { return s.host != p.host && s.isStalled() }) {
+		p.closeOtherHosts()
 	}
 }
 
@@ -71,25 +78,32 @@ func (p *Primary) chooseHost(ctx context.Context, c *pgconn.Config) error {
 	if err != nil {
 		return err
 	}
-	p.setHost(found)
-	keepHost(c, found)
-	c.DialFunc = p.trackSockets(found, c.DialFunc)
+	p.setServer(found)
+	keepHost(c, found.host)
+	c.DialFunc = p.trackSockets(found.host, c.DialFunc)
 	return nil
 }
 
-// setHost records that h is the primary, and closes the connections to another host.
-func (p *Primary) setHost(h host) {
+// setServer records the primary. If it is another server than before, setServer closes the connections to other hosts.
+func (p *Primary) setServer(found server) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.host == h {
-		return
+	hasChanged := p.startedAt != found.startedAt
+	p.server = found
+	if hasChanged {
+		p.closeOtherHosts()
 	}
-	p.host = h
+}
+
+// closeOtherHosts closes the connections that do not lead to p.host. The caller holds p.mu.
+func (p *Primary) closeOtherHosts() {
 	for s := range p.sockets {
-		s.isOutdated.Store(true)
-		_ = s.Conn.Close()
+		if s.host != p.host {
+			s.isOutdated.Store(true)
+			_ = s.Conn.Close()
+			delete(p.sockets, s)
+		}
 	}
-	clear(p.sockets)
 }
 
 // trackSockets returns a function that calls dial and adds the connection to p.sockets. It fails if h is no longer the primary. This
@@ -112,7 +126,7 @@ func (p *Primary) trackSockets(h host, dial pgconn.DialFunc) pgconn.DialFunc {
 			_ = conn.Close()
 			return nil, errPrimaryChanged
 		}
-		s := &socket{Conn: conn, primary: p}
+		s := &socket{Conn: conn, primary: p, host: h}
 		p.sockets[s] = true
 		return s, nil
 	}
@@ -122,6 +136,7 @@ func (p *Primary) trackSockets(h host, dial pgconn.DialFunc) pgconn.DialFunc {
 type socket struct {
 	net.Conn
 	primary    *Primary
+	host       host
 	sentAt     atomic.Pointer[time.Time] // time of the last write; nil if data has arrived since
 	isOutdated atomic.Bool               // whether it was closed because the primary has changed
 }

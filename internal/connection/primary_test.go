@@ -81,3 +81,29 @@ func TestStatementIsInterruptedOnlyByANewPrimary(t *testing.T) {
 		t.Errorf("a statement on the old primary: %v", err)
 	}
 }
+
+func TestSlowConnectClosesNoConnectionToTheSameServer(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	first, second, config := twoHosts(t)
+	second.Cut()
+	primary := FollowPrimary(config)
+	conn, err := Open(ctx, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.Stall()
+	second.Resume(t)
+	if err := config.BeforeConnect(ctx, config.ConnConfig.Copy()); err != nil {
+		t.Fatal(err)
+	}
+	primary.Check(ctx)
+	first.Resume(t)
+	if err := conn.Ping(ctx); err != nil {
+		t.Errorf("after a change of the host: %v", err)
+	}
+	primary.setServer(server{primary.host, "another start time"})
+	if err := conn.Ping(ctx); !errors.Is(err, errPrimaryChanged) {
+		t.Errorf("after a change of the server: %v", err)
+	}
+}
