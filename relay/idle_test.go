@@ -90,24 +90,23 @@ func TestIdleRelayRunsThreeStatementsAScan(t *testing.T) {
 			c.enqueue("outbox")
 			stacktest.Await(t, c.messages, "the event")
 
-			// The back-off after an event has up to ten polls, and then the relay needs some scans to become idle.
-			first := len(log.complete()) + 10
-			if pollOnly {
-				first += 10
-			}
-			stacktest.Eventually(t, "the relay is idle", func() bool { return len(log.complete()) >= first+3 })
-			stacktest.Eventually(t, "twelve more scans", func() bool { return len(log.complete()) >= first+15 })
-			scans := log.complete()[first+3:]
-			for _, statements := range scans {
-				if len(statements) > stats.StatementsPerScan {
-					t.Errorf("%d statements in one scan interval: %.70q", len(statements), statements)
+			// How soon the relay is idle depends on the machine. One that never is exceeds the limit with each check of the set-up.
+			const quietScans = 12
+			var scans [][]string
+			defer func() {
+				if t.Failed() {
+					t.Logf("the last scans: %.70q", scans)
 				}
-			}
-			for job, text := range map[string]string{"sweep": "next_waits_for", "check of the set-up": "pg_notification_queue_usage"} {
-				if !strings.Contains(fmt.Sprint(scans), text) {
-					t.Errorf("no %s in %d scans", job, len(scans))
-				}
-			}
+			}()
+			first := len(log.complete()) + 10 // the back-off after an event has up to ten polls
+			stacktest.Eventually(t, "enough scans", func() bool { return len(log.complete()) >= first+quietScans })
+			stacktest.Eventually(t, "twelve scans in a row within the limit, with a sweep and a check of the set-up", func() bool {
+				scans = log.complete()
+				scans = scans[len(scans)-quietScans:]
+				text := fmt.Sprint(scans)
+				return strings.Contains(text, "next_waits_for") && strings.Contains(text, "pg_notification_queue_usage") &&
+					!slices.ContainsFunc(scans, func(statements []string) bool { return len(statements) > stats.StatementsPerScan })
+			})
 		})
 	}
 }

@@ -79,7 +79,7 @@ func runDemo(ctx context.Context, relay string, duration time.Duration, keep, cr
 		fmt.Print("\n\n")
 	}
 	err = crash.Run(ctx, crash.Options{
-		Relay: relay, Worker: self, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 8 * time.Second, Out: os.Stdout,
+		Relay: relay, Worker: self, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 10 * time.Second, Out: os.Stdout,
 	})
 	if !crashes && errors.Is(err, crash.ErrNotHere) {
 		fmt.Printf("\nLeft out: %v\n", err)

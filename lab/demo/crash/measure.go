@@ -46,7 +46,7 @@ func (l *lab) measure(ctx context.Context) (map[*experiment]*cost, error) {
 }
 
 func (l *lab) measureIdle(ctx context.Context, costs map[*experiment]*cost) error {
-	const quietTime = time.Second // so that the statements at the start of the relays are not counted
+	const quietTime = 8 * time.Second // outbox-relay is idle six to seven seconds after its start
 	l.report.printf("Nobody orders for %s ...", quietTime+l.Window)
 	if err := sleep(ctx, quietTime); err != nil {
 		return err
