@@ -116,7 +116,7 @@ type Outcome struct {
 	// Unsent, Unknown and Nacked; 0 means that the event can be sent again at once.
 	RetryAfter time.Duration
 	// Destination names the events that wait together, such as those of one exchange and routing key, or is empty. It is ASCII.
-	// If it is set, RetryAfter can be hours, because the publisher asks for the events when it can send them.
+	// If it is set, RetryAfter can be minutes, because the publisher asks for the events when it can send them.
 	Destination string
 }
 

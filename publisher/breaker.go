@@ -18,7 +18,7 @@ const (
 	maxDenials  = 50     // in a second, for each probeGroup; each costs RabbitMQ a channel and a log entry
 
 	deniedTime = 250 * time.Millisecond // how long a denial also applies to other events
-	silentTime = time.Minute            // how long an exchange stays split after the last sign of a silent queue
+	splitTime  = time.Minute            // how long an exchange stays split after the last sign of a silent queue, or the last new denied key
 	memoryTime = 30 * time.Minute       // how long other circuits are remembered; longer than the usual delay between two attempts
 )
 
@@ -47,6 +47,7 @@ type circuit struct {
 	state           state
 	since, until    time.Time     // when the state began, and when the circuit is forgotten
 	denial          event.Outcome // only if the state is denied
+	hasSilentKey    bool          // only if the state is split: whether a queue gave no confirms
 	needsConnection bool          // only for a single event: whether it may have closed the whole connection
 }
 
@@ -65,12 +66,14 @@ type breaker struct {
 	silentLog, rejectLog throttle.Throttle
 	retryRequests        chan event.WaitingFilter
 
-	mu       sync.Mutex
-	circuits map[scope]*circuit
-	probes   map[*probe]struct{}             // the probes in flight
-	denials  map[probeGroup]int              // since the last tick
-	changed  chan struct{}                   // closed and replaced when a probe ends or is overdue
-	lists    map[string]map[string]*waitList // by budget and id
+	mu        sync.Mutex
+	circuits  map[scope]*circuit
+	probes    map[*probe]struct{}             // the probes in flight
+	denials   map[probeGroup]int              // since the last tick
+	changed   chan struct{}                   // closed and replaced when a probe ends or is overdue
+	lists     map[string]map[string]*waitList // by budget and id
+	listCount int
+	patience  time.Duration // added to minProbeTimeout; follows the time that RabbitMQ has lately needed to answer probes
 
 	logged     destination // the destination in the last warning
 	loggedList *waitList   // its list, whose end is logged, too
@@ -98,9 +101,11 @@ func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decisio
 	sc := exchangeScope(dest)
 	c, own := b.find(sc, now), b.find(scope{event: e.ID}, now)
 	group := probeGroup{eventType: e.Type, isRetry: e.Attempt > 1}
-	if exchange := c; c != nil && c.state == split {
+	exchange, key := c, b.find(scope{destination: dest, isKey: true}, now)
+	isSplit := exchange != nil && exchange.state == split
+	if isSplit || key != nil && key.state != closed {
 		sc, group.exchange = scope{destination: dest, isKey: true}, dest.exchange
-		if c = b.find(sc, now); c != nil && c.state == closed && c.since.Before(exchange.since) {
+		if c = key; c != nil && c.state == closed && c.since.Before(exchange.since) {
 			c = nil
 		}
 	}
@@ -109,7 +114,7 @@ func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decisio
 	case c == nil:
 	case c.state == halfOpen:
 		return decision{askAgain: b.changed}
-	case c.state == denied:
+	case c.state == denied && now.Sub(c.since) < deniedTime:
 		return decision{outcome: c.denial}
 	case c.state == silent:
 		return decision{outcome: b.waitForConfirms(e, dest)}
@@ -122,6 +127,13 @@ func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decisio
 			return d
 		}
 	}
+	if own != nil && own.needsConnection { // one at a time, because they may have to use the main connection
+		for p := range b.probes {
+			if p.needsConnection && p.overdueList == "" {
+				return decision{askAgain: b.changed}
+			}
+		}
+	}
 	if e.Nacked || e.WaitedFor != "" && !works {
 		if l := b.listOf(e, dest); !l.takeTurn() {
 			return decision{outcome: b.wait(l, "")}
@@ -131,6 +143,10 @@ func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decisio
 		return decision{send: true}
 	}
 	p := &probe{event: *e, dest: dest, scope: sc, group: group, needsConnection: own != nil && own.needsConnection}
+	p.startedAt, p.wasDenied = time.Now(), key != nil && key.state == denied
+	if isSplit && exchange.hasSilentKey && own == nil { // an event that is itself in doubt needs its verdict, however late
+		p.timeout = minProbeTimeout + b.patience
+	}
 	b.probes[p] = struct{}{}
 	if !works {
 		p.circuit = b.set(sc, halfOpen, memoryTime)
@@ -169,7 +185,7 @@ func (b *breaker) suspect(e *event.Event, dest destination, cause error) {
 	case isExchangeDenied(cause) && (c == nil || c.state != split):
 		b.set(exchangeScope(dest), untried, memoryTime)
 	case isExchangeDenied(cause), isTopicDenied(cause), isConfirmTimeout(cause):
-		b.split(dest, silentTime).since = time.Now() // routing keys that worked until now are probed again
+		b.split(dest, isConfirmTimeout(cause)).since = time.Now() // routing keys that worked until now are probed again
 	case isCausedByEvent(cause):
 		b.set(scope{event: e.ID}, untried, memoryTime)
 	}
@@ -180,6 +196,7 @@ func (b *breaker) recordOverdue(p *probe) event.Outcome {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.signalChange()
+	delete(b.circuits, scope{event: p.event.ID}) // so that it does not delay another batch for the whole confirm timeout
 	o := b.waitForConfirms(&p.event, p.dest)
 	o.Verdict, p.overdueList, p.scope = event.Unknown, o.Destination, scope{destination: p.dest, isKey: true}
 	p.circuit = b.set(p.scope, silent, memoryTime)
@@ -197,6 +214,9 @@ func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
 	defer b.mu.Unlock()
 	defer b.signalChange()
 	delete(b.probes, p)
+	if p.timeout > 0 && (cause == nil || isCausedByEvent(cause)) { // grows in steps, because a silent queue that wakes up answers very late
+		b.patience = max(b.patience, min(4*time.Since(p.startedAt), 3*p.timeout)-minProbeTimeout)
+	}
 	isCurrent := p.circuit != nil && b.circuits[p.scope] == p.circuit
 	if isCurrent {
 		delete(b.circuits, p.scope)
@@ -207,8 +227,10 @@ func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
 		b.set(exchangeScope(p.dest), denied, deniedTime).denial = o
 	case isTopicDenied(cause):
 		b.denials[p.group]++
-		b.split(p.dest, memoryTime)
-		b.set(scope{destination: p.dest, isKey: true}, denied, deniedTime).denial = o
+		if !p.wasDenied { // more new routing keys may follow
+			b.split(p.dest, false)
+		}
+		b.set(scope{destination: p.dest, isKey: true}, denied, memoryTime).denial = o
 	case isCausedByEvent(cause):
 		b.set(scope{event: p.event.ID}, untried, memoryTime).needsConnection = !isOnlyChannelClosed(cause)
 	case cause == nil:
@@ -224,17 +246,17 @@ func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
 
 // waitForConfirms returns the outcome of an event that has to wait for a silent queue.
 func (b *breaker) waitForConfirms(e *event.Event, dest destination) event.Outcome {
-	b.split(dest, silentTime)
+	b.split(dest, true)
 	return b.wait(b.listFor(e, dest), "a queue gives no confirms: one event is tried at a time for "+dest.String())
 }
 
-// split keeps the exchange of dest split for at least d, and returns its circuit.
-func (b *breaker) split(dest destination, d time.Duration) *circuit {
+// split keeps the exchange of dest split for splitTime, and returns its circuit.
+func (b *breaker) split(dest destination, isSilent bool) *circuit {
 	c := b.find(exchangeScope(dest), time.Now())
 	if c == nil || c.state != split {
-		return b.set(exchangeScope(dest), split, d)
+		c = b.set(exchangeScope(dest), split, splitTime)
 	}
-	c.until = time.Now().Add(max(d, time.Until(c.until)))
+	c.until, c.hasSilentKey = time.Now().Add(splitTime), c.hasSilentKey || isSilent
 	return c
 }
 

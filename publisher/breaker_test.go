@@ -53,6 +53,18 @@ func startWithStuckQueueAt(t *testing.T, url, publishers, queueType string) (_ *
 func TestStuckQueueWithoutASecondConnection(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
+	b, wake := startWithStuckQueueAt(t, url, withOneConnection(t, url), amqp.QueueTypeQuorum)
+	events := newEvents("fine", 10)
+	events[0].Type = "stuck"
+	b.publishUntil(events, 1, "9 acked")
+	stacktest.Eventually(t, "the limit is logged", func() bool { return strings.Contains(b.logs.String(), "denies a second connection") })
+	wake()
+	b.publishUntil(events[:1], 0, "1 acked")
+}
+
+// withOneConnection returns url with a new user, who may have only one connection.
+func withOneConnection(t *testing.T, url string) string {
+	t.Helper()
 	u, err := neturl.Parse(url)
 	if err != nil {
 		t.Fatal(err)
@@ -64,13 +76,7 @@ func TestStuckQueueWithoutASecondConnection(t *testing.T) {
 	stacktest.SetPermissions(t, url, user, ".*")
 	eval(`ok = rabbit_auth_backend_internal:set_user_limits(<<"%s">>, <<"{\"max-connections\": 1}">>, <<"test">>).`)
 	u.User = neturl.UserPassword(user, "secret")
-	b, wake := startWithStuckQueueAt(t, url, u.String(), amqp.QueueTypeQuorum)
-	events := newEvents("fine", 10)
-	events[0].Type = "stuck"
-	b.publishUntil(events, 1, "9 acked")
-	stacktest.Eventually(t, "the limit is logged", func() bool { return strings.Contains(b.logs.String(), "denies a second connection") })
-	wake()
-	b.publishUntil(events[:1], 0, "1 acked")
+	return u.String()
 }
 
 // publishUntil publishes the events, and repeats this for those that are Unsent or Unknown, as the relay does. It returns when
@@ -287,7 +293,25 @@ func TestThousandsOfWrongExchanges(t *testing.T) {
 func TestEventThatClosesTheConnection(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
-	b, ch := start(t, options(url)), openChannel(t, url)
+	if got := countVerdicts(closeConnectionByEvent(t, url, url)); got != "9 acked, 1 impossible" {
+		t.Error(got)
+	}
+}
+
+func TestEventThatClosesTheOnlyConnection(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	for i, o := range closeConnectionByEvent(t, url, withOneConnection(t, url)) {
+		if (o.Verdict == event.ClosedChannel) != (i == 5) || o.Verdict == event.Unsendable {
+			t.Error(i, o)
+		}
+	}
+}
+
+// closeConnectionByEvent publishes ten events until the one with index 5, which closes the connection, has a verdict.
+func closeConnectionByEvent(t *testing.T, url, publishers string) []event.Outcome {
+	t.Helper()
+	b, ch := start(t, options(publishers)), openChannel(t, url)
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	events := newEvents("a", 10)
 	events[5].Headers = []byte(`{"a":"` + strings.Repeat("x", 140_000) + `"}`)
@@ -305,8 +329,8 @@ func TestEventThatClosesTheConnection(t *testing.T) {
 		outcomes = b.publish(events...)
 		return outcomes[5].Verdict > event.Unknown
 	})
-	b.want(outcomes, "9 acked, 1 impossible")
 	if outcomes[5].Code != amqp.FrameError {
 		t.Error(outcomes[5])
 	}
+	return outcomes
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// splitProbeTimeout is how long a batch waits for a probe to a split exchange. It is short, because silence is likely there, and the other
+// minProbeTimeout is how long a batch at least waits for a probe to an exchange with a silent queue. It is short, because the other
 // events of the batch are not marked meanwhile.
-const splitProbeTimeout = 250 * time.Millisecond
+const minProbeTimeout = 250 * time.Millisecond
 
 // probe is a claimed event that is sent alone on a channel. If RabbitMQ closes that channel or gives no confirm, the cause is clear, and no
 // other event is affected.
@@ -22,8 +22,11 @@ type probe struct {
 	scope           scope
 	circuit         *circuit // the circuit that the probe decides, or nil if only the event itself is in doubt
 	group           probeGroup
-	needsConnection bool   // whether the event is sent on a connection of its own
-	overdueList     string // id of the event's waitList if the confirm is overdue
+	startedAt       time.Time
+	timeout         time.Duration // how long the batch waits; 0 means the confirm timeout
+	wasDenied       bool          // whether RabbitMQ has denied the routing key before
+	needsConnection bool          // whether the event is sent on a connection of its own
+	overdueList     string        // id of the event's waitList if the confirm is overdue
 }
 
 // runProbe sends a probe, and sends its outcome to result. If the confirm is overdue, the outcome is Unknown, but runProbe waits on until
@@ -45,8 +48,11 @@ func (p *Publisher) runProbe(ctx context.Context, s *session, pr *probe, result 
 		}
 		return !isAlone
 	})
-	if o.Verdict == event.Unknown && isCausedByEvent(cause) && (isAlone || isOnlyChannelClosed(cause)) {
+	if o.Verdict == event.Unknown && isCausedByEvent(cause) && (pr.needsConnection || isOnlyChannelClosed(cause)) {
 		o = deniedOutcome(&pr.event, pr.dest, s.endpoint.uri.Vhost, cause)
+		if !isAlone && !isOnlyChannelClosed(cause) { // another event may be the cause, so this one only loses an attempt
+			o.Verdict = event.ClosedChannel
+		}
 		if isExchangeDenied(cause) && pr.dest.exchange == p.opts.Exchange { // the settings are the cause, and not the event
 			o.Verdict = event.Unknown
 			p.stopForDeniedExchange(p.opts.explainExchangeError(cause, s.endpoint.uri.Vhost))
@@ -70,8 +76,8 @@ func (p *Publisher) sendProbe(ctx context.Context, s *session, pr *probe, onTime
 		return event.Outcome{Reason: "no channel to RabbitMQ: " + err.Error(), RetryAfter: tickInterval}, amqp.ErrClosed
 	}
 	timeout := p.opts.ConfirmTimeout
-	if pr.scope.isKey {
-		timeout = min(timeout, splitProbeTimeout)
+	if pr.timeout > 0 {
+		timeout = min(timeout, pr.timeout)
 	}
 	for ; ; timeout = p.opts.ConfirmTimeout {
 		w := &confirmWaiter{session: s, timeoutAt: s.unblockedTime() + timeout}

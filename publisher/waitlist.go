@@ -16,12 +16,13 @@ const (
 	maxBudgets        = 1000 // further exchanges share sharedBudget
 	maxKeyLists       = 32   // if an exchange has this many lists, further routing keys share a list for each event type
 	maxTypeLists      = 128  // if it has this many, further event types share one list
+	maxLists          = 2000 // if all exchanges together have this many, each gets at most one more
 
 	sharedBudget  = "*other"
 	untriedBudget = "*untried" // for events that exceeded maxDenials
 
-	emptyAfter    = 10 * time.Second // a list counts as empty if no event has come for so long after a request
-	maxRetryAfter = 3 * time.Hour
+	emptyAfter   = 10 * time.Second      // a list counts as empty if no event has come for so long after a request
+	waitPerEvent = 20 * time.Millisecond // so about 100 events of a long list are due in a second
 )
 
 // waitList stands for the events that wait in the table with the same value of waits_on. An event needs a turn to be sent again, because
@@ -31,6 +32,7 @@ type waitList struct {
 	id, budget  string // id is the value of waits_on, such as outbox/order.created; budget is its first part
 	events      int    // estimated number of events
 	turns       int
+	isShared    bool // whether the list is for several routing keys
 	isChosen    bool // whether the list got the turn of the last tick
 	isAccepted  bool // whether RabbitMQ accepted the last retry
 	createdAt   time.Time
@@ -44,6 +46,14 @@ func (l *waitList) takeTurn() bool {
 	return had
 }
 
+// goesBefore reports whether l gets a turn before other. Shared lists stand for most routing keys, so they get every second turn.
+func (l *waitList) goesBefore(other *waitList, now time.Time) bool {
+	if l.isShared != other.isShared {
+		return l.isShared == (now.Unix()%2 == 0)
+	}
+	return l.nextTurnAt.Before(other.nextTurnAt)
+}
+
 // list returns the list with an id. It creates the list if necessary, so a relay also continues the lists of other relays.
 func (b *breaker) list(id string) *waitList {
 	budget, _, _ := strings.Cut(id, "/")
@@ -51,7 +61,8 @@ func (b *breaker) list(id string) *waitList {
 		b.lists[budget] = map[string]*waitList{}
 	}
 	if b.lists[budget][id] == nil {
-		b.lists[budget][id] = &waitList{id: id, budget: budget, createdAt: time.Now()}
+		b.lists[budget][id] = &waitList{id: id, budget: budget, isShared: strings.Contains(id, "/*"), createdAt: time.Now()}
+		b.listCount++
 	}
 	return b.lists[budget][id]
 }
@@ -71,20 +82,21 @@ func (b *breaker) listFor(e *event.Event, dest destination) *waitList {
 	switch {
 	case lists == nil && len(b.lists) >= maxBudgets:
 		return b.list(sharedBudget + "/")
-	case lists[byKey] != nil || len(lists) < maxKeyLists:
+	case lists[byKey] != nil || len(lists) < maxKeyLists && b.listCount < maxLists:
 		return b.list(byKey)
-	case lists[byType] != nil || len(lists) < maxTypeLists:
+	case lists[byType] != nil || len(lists) < maxTypeLists && b.listCount < maxLists:
 		return b.list(byType)
 	}
 	return b.list(budget + "/*")
 }
 
 // wait returns the outcome of an event that waits in l. The breaker requests events when it has turns for them. The random delay only makes
-// a few events a second come back by themselves, however many wait. So different events are tried, and other relays learn of the list.
+// them come back by themselves, within a minute unless thousands wait. So different events are tried, and other relays learn of the list.
 func (b *breaker) wait(l *waitList, reason string) event.Outcome {
 	l.events++
 	l.requestedAt = time.Time{}
-	spread := min(time.Duration(l.events+4*len(b.lists[l.budget])+len(b.lists))*time.Second, maxRetryAfter)
+	spread := min(time.Duration(l.events+4*len(b.lists[l.budget])+len(b.lists))*time.Second, time.Minute)
+	spread = max(spread, time.Duration(l.events)*waitPerEvent)
 	return event.Outcome{Reason: reason, Destination: l.id, RetryAfter: tickInterval + rand.N(spread)}
 }
 
@@ -100,8 +112,10 @@ func (b *breaker) recordOutcomes(builder *messageBuilder, events []event.Event, 
 			l.events, l.requestedAt = max(l.events-1, 0), time.Time{}
 			switch {
 			case o.Verdict == event.Nacked:
-				l.turns, l.isAccepted = 0, false
-				delete(accepted, l)
+				if l.isAccepted = false; !l.isShared { // in a shared list, the other events may go to another queue
+					l.turns = 0
+					delete(accepted, l)
+				}
 			case o.Verdict == event.Acked, o.Verdict == event.Returned, o.Verdict == event.ClosedChannel && l.budget != untriedBudget:
 				accepted[l]++ // if the queue or the exchange was deleted, there is nothing to wait for either
 			}
@@ -157,6 +171,7 @@ func (b *breaker) tick(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	clear(b.denials)
+	b.patience -= b.patience / 100
 	maps.DeleteFunc(b.circuits, func(_ scope, c *circuit) bool { return now.After(c.until) })
 	served := 0
 	for budget, lists := range b.lists { // in random order
@@ -165,14 +180,18 @@ func (b *breaker) tick(now time.Time) {
 			if l.isChosen && l.turns > 0 { // no event has come by itself
 				b.request(l, l.turns)
 			}
+			if !l.isAccepted && !l.isChosen {
+				l.turns -= l.turns / 2 // turns that are left from a better time would only cause duplicates
+			}
 			l.isChosen = false
 			if !l.requestedAt.IsZero() && now.Sub(l.requestedAt) > emptyAfter && b.request(l, 0) {
 				delete(lists, id)
+				b.listCount--
 				if l == b.loggedList && l.isAccepted {
 					b.log.Info("a queue accepts messages again", "exchange", b.logged.exchange, "routing_key", b.logged.routingKey,
 						"held_for", l.requestedAt.Sub(l.createdAt).Round(time.Millisecond))
 				}
-			} else if next == nil || l.nextTurnAt.Before(next.nextTurnAt) {
+			} else if next == nil || l.goesBefore(next, now) {
 				next = l
 			}
 		}

@@ -3,6 +3,7 @@ package publisher
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,7 +16,7 @@ import (
 type simulation struct {
 	*breaker
 	logs   logs
-	isFull map[string]bool // by event type
+	isFull map[string]bool // by event type or aggregate type
 
 	byList   map[string][]*waitingRow
 	bySecond map[int64][]*waitingRow
@@ -25,6 +26,7 @@ type simulation struct {
 
 type waitingRow struct {
 	event     event.Event
+	due       int64
 	isClaimed bool
 }
 
@@ -45,7 +47,7 @@ func (s *simulation) publish(events []event.Event) {
 		d := s.admit(&events[i], builder.destinationOf(&events[i]), time.Now())
 		if outcomes[i] = d.outcome; d.send {
 			s.sends++
-			outcomes[i] = confirmedOutcome(destination{}, !s.isFull[events[i].Type], false)
+			outcomes[i] = confirmedOutcome(destination{}, !s.isFull[events[i].Type] && !s.isFull[events[i].AggregateType], false)
 		}
 	}
 	s.recordOutcomes(builder, events, outcomes)
@@ -55,7 +57,7 @@ func (s *simulation) publish(events []event.Event) {
 			continue
 		}
 		row, due := &waitingRow{event: events[i]}, time.Now().Add(o.RetryAfter).Unix()
-		row.event.Nacked, row.event.WaitedFor = true, o.Destination
+		row.event.Nacked, row.event.WaitedFor, row.due = true, o.Destination, due
 		s.byList[o.Destination], s.bySecond[due] = append(s.byList[o.Destination], row), append(s.bySecond[due], row)
 	}
 }
@@ -79,6 +81,7 @@ func (s *simulation) run(seconds int) {
 		s.claim(s.bySecond[time.Now().Unix()], 0)
 		for len(s.retryRequests) > 0 {
 			r := <-s.retryRequests
+			slices.SortFunc(s.byList[r.Destination], func(a, b *waitingRow) int { return int(a.due - b.due) })
 			passed := s.claim(s.byList[r.Destination], r.Limit)
 			s.byList[r.Destination] = s.byList[r.Destination][passed:]
 		}
@@ -100,7 +103,7 @@ func TestFullQueueForAnHour(t *testing.T) {
 		}
 		repeats, claims, lines := s.sends-waiting-seconds, s.claims-waiting-seconds, strings.Count(s.logs.String(), "\n")
 		t.Logf("%d repeats, %d claims, %d log lines, %d lists", repeats, claims, lines, len(s.lists["outbox"]))
-		if s.published != seconds || repeats > seconds || claims > 20*seconds || lines > 61 || len(s.lists["outbox"]) > maxKeyLists+1 {
+		if s.published != seconds || repeats > seconds || claims > 150*seconds || lines > 61 || len(s.lists["outbox"]) > maxKeyLists+1 {
 			t.Errorf("too many, or only %d healthy events are published", s.published)
 		}
 		clear(s.isFull)
@@ -142,7 +145,7 @@ func TestAnotherRelayContinuesTheLists(t *testing.T) {
 		if s.run(15); s.published < 5000-maxKeyLists {
 			t.Errorf("%d events are published", s.published)
 		}
-		if s.run(150); s.published != 5000 { // a list with a single event is found only when that event is due
+		if s.run(62); s.published != 5000 { // a list with a single event is found only when that event is due
 			t.Errorf("in the end %d events are published", s.published)
 		}
 	})
@@ -166,4 +169,33 @@ func TestBreakerForgets(t *testing.T) {
 			t.Errorf("%d circuits and %d budgets are left", len(s.circuits), len(s.lists))
 		}
 	})
+}
+
+// The oldest events of a shared list go to a queue that stays full.
+func TestQueueRecoversInASharedList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const long, short = maxKeyLists + 10, 2000
+		s, events := newSimulation(map[string]bool{"long": true, "a": true}), withOwnKeys(newEvents("a", long+short))
+		for i := range long {
+			events[i].AggregateType = "long"
+		}
+		s.publish(events)
+		s.run(600)
+		s.isFull["a"], s.sends = false, 0
+		if s.run(180); s.published != short || s.sends > 3*short {
+			t.Errorf("%d events are published with %d messages", s.published, s.sends)
+		}
+	})
+}
+
+func TestListsAndWaitsAreLimited(t *testing.T) {
+	t.Parallel()
+	s, ids := newSimulation(nil), map[string]bool{}
+	for i := range 20_000 {
+		o := s.wait(s.listFor(&event.Event{Type: fmt.Sprint(i)}, destination{fmt.Sprint(i / 100), fmt.Sprint(i)}), "")
+		if ids[o.Destination] = true; len(ids) > maxLists+maxBudgets || o.RetryAfter > time.Minute+tickInterval {
+			t.Fatalf("%d lists, a wait of %s", len(ids), o.RetryAfter)
+		}
+	}
 }

@@ -31,3 +31,23 @@ func TestWaitingEventsAreMadeDueOnceAndKeepTheirDestination(t *testing.T) {
 		}
 	}
 }
+
+func TestOldestWaitingEventDoesNotGetEveryRetry(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	var newest Claim
+	for _, delay := range []time.Duration{2 * time.Hour, time.Hour} {
+		table.insert(1)
+		newest, _ = table.claimNew(s, plenty)
+		table.mark(s, newest, event.Mark{Status: event.Pending, Delay: delay, Verdict: event.Nacked, Destination: "x/*"})
+	}
+	if _, err := s.RetryWaiting(t.Context(), event.WaitingFilter{Destination: "x/*", Limit: 1}); err != nil {
+		t.Fatal(err)
+	}
+	table.claimNew(s, plenty) // as in a poll
+	claim, _, err := s.ClaimDue(t.Context(), DestinationLane, false, plenty)
+	if err != nil || len(claim.Events) != 1 || claim.Events[0].ID != newest.Events[0].ID {
+		t.Fatal(claim.Events, err)
+	}
+}

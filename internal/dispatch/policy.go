@@ -49,6 +49,9 @@ func (p Policy) mark(claimID uuid.UUID, e *event.Event, o event.Outcome) event.M
 	case event.Unsent, event.Unknown, event.Nacked:
 		s.Status, s.IgnoreAttempt, s.Delay = event.Pending, true, o.RetryAfter
 		s.Destination = o.Destination
+		if s.Delay > p.BackoffMax { // still random, so that the events are not due together
+			s.Delay = p.BackoffMax - rand.N(p.BackoffMax/2+1)
+		}
 	case event.Unsendable:
 		s.Status = event.Dead
 	case event.Returned:

@@ -104,3 +104,10 @@ func TestErrorTextCanBeStored(t *testing.T) {
 		}
 	}
 }
+
+func TestBackoffMaxLimitsTheWaitForADestination(t *testing.T) {
+	m := policy.mark(uuid.Nil, &event.Event{}, event.Outcome{Verdict: event.Nacked, RetryAfter: time.Hour})
+	if m.Delay > policy.BackoffMax || m.Delay < policy.BackoffMax/2 {
+		t.Error(m.Delay)
+	}
+}
