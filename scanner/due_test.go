@@ -126,3 +126,14 @@ func TestWrongTimeZoneOfAProducer(t *testing.T) {
 		t.Errorf("published %v, want 1 to 51", got)
 	}
 }
+
+// A statement that schedules very many events may last until after their time. They still give way to live events.
+func TestScheduleThatPassesDuringTheInsert(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	table.insert(1, "available_at", "(select statement_timestamp() + interval '3.1 seconds' from pg_sleep(3.2))")
+	claim, state := table.claimNew(table.scanner(defaults()), plenty)
+	if len(claim.Events) > 0 || !slices.Equal(state.DueLanes, []Lane{ScheduleLane}) {
+		t.Errorf("%d new events, and the lanes %v are due", len(claim.Events), state.DueLanes)
+	}
+}

@@ -36,7 +36,6 @@ func (d *dispatcher) claimNew(ctx context.Context, fullScan bool, limit scanner.
 	ctx, cancel := context.WithTimeout(ctx, timeout.duration(d.opts.Lease))
 	defer cancel()
 	defer d.opts.Metrics.observeClaim(time.Now())
-	limit.DueWithin = 2 * d.ScanInterval() // the next poll is earlier than that
 	claim, state, err := d.table.Outbox.ClaimNew(ctx, fullScan, limit)
 	return claim, state, timeout.adjust(ctx, d.opts.Lease, err)
 }

@@ -100,6 +100,11 @@ func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
 	began := time.Now()
 	fullScan := d.schedule.fullScanDue(began)
+	limit.DueWithin = 2 * d.ScanInterval() // the next poll is earlier than that
+	pollsOften := d.schedule.busy || wake.reason == ReasonNotify && began.Sub(d.schedule.polledAt) < shortLookAhead/2
+	if pollsOften {
+		limit.DueWithin = shortLookAhead
+	}
 	claim, state, err := d.claimNew(drainCtx, fullScan, limit)
 	if fullScan {
 		d.schedule.recordFullScan(began, time.Since(began))
@@ -111,6 +116,9 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 		signal(d.mayHaveClaims)
 	}
 	d.schedule.recordPoll(began, claim, state)
+	if pollsOften {
+		d.schedule.followUpBy(began.Add(shortLookAhead))
+	}
 	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason) // like those of this lane, new events may use the whole window
 	if _, writersNotify := d.listener.WritersNotify(); writersNotify && wake.isScanAfterSleep() && len(claim.Events) > 0 {
 		d.unnotified += len(claim.Events)

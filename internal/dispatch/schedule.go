@@ -22,6 +22,9 @@ const (
 	// A busy relay that gets only a part of the events polls less often, so that several relays together poll about as often as one.
 	// maxPollDelay limits the time that it adds to pollInterval.
 	maxPollDelay = 4 * time.Millisecond
+	// A relay that polls often searches only shortLookAhead ahead for due events. Otherwise each poll would read all index entries of a
+	// crowd that an open transaction has scheduled.
+	shortLookAhead = 200 * time.Millisecond
 	// minPollPause is the minimum time from the end of one poll to the start of the next while the relay is busy.
 	minPollPause = pollInterval / 4
 	// Transactions that began before the relay fell asleep may insert events without notifying it. While such a transaction is open, the relay
@@ -48,7 +51,7 @@ type schedule struct {
 	listenerDown bool // whether the connection that receives notifications is lost
 
 	polledAt     time.Time     // when the last poll started
-	followUpAt   time.Time     // when a poll has to follow the claims that were made without one; zero if there were none
+	followUpAt   time.Time     // when a poll has to follow, because the last claims have not searched everything; otherwise zero
 	nextFullScan time.Time     // when the next full scan is due
 	nextDue      time.Time     // when the next event of any lane is due; zero if there is none
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
@@ -84,8 +87,13 @@ func (s *schedule) pollWithin(wait time.Duration) {
 // recordShortcut records that events were claimed without a poll. The same notification may have announced other work, so a poll follows.
 func (s *schedule) recordShortcut(at time.Time, events int) {
 	s.events += events
-	if s.followUpAt.IsZero() {
-		s.followUpAt = at.Add(minRateInterval)
+	s.followUpBy(at.Add(minRateInterval))
+}
+
+// followUpBy lets the next poll begin at this time at the latest.
+func (s *schedule) followUpBy(at time.Time) {
+	if s.followUpAt.IsZero() || at.Before(s.followUpAt) {
+		s.followUpAt = at
 	}
 }
 

@@ -87,7 +87,7 @@ func (d *dispatcher) wakeUpAfterWait(slept bool) wakeUp {
 		return wakeUp{reason: ReasonPoll}
 	case d.schedule.hasDueEvents(time.Now()):
 		return d.recordWakeUp(ReasonDue, slept)
-	case !d.schedule.followUpAt.IsZero():
+	case !d.schedule.followUpAt.IsZero() && !neverNotified:
 		return wakeUp{reason: ReasonNotify}
 	default:
 		return d.recordWakeUp(ReasonScan, slept)

@@ -169,12 +169,14 @@ begin
     new.finished_at := coalesce(new.published_at, pg_catalog.now());
     return new;
   end if;
-  if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
+  if new.available_at operator(pg_catalog.>) (pg_catalog.statement_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}')
+     and new.available_at operator(pg_catalog.<>) new.created_at then
+    new.waits_for := 'schedule';
     new.due_at := new.available_at;
-    if new.available_at operator(pg_catalog.>) (pg_catalog.statement_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}') then
-      new.waits_for := 'schedule';
-      new.ordered_from := new.available_at;
-    end if;
+    new.available_at := greatest(new.available_at, pg_catalog.clock_timestamp()); -- its time may pass during a long statement
+    new.ordered_from := new.available_at;
+  elsif new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
+    new.due_at := new.available_at;
   end if;
   if new.bulk then
     new.waits_for := 'capacity';
