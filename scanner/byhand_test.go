@@ -46,3 +46,25 @@ func TestSequenceThatBeginsAnewIsNoticed(t *testing.T) {
 		t.Errorf("claimed %d events, want 1: %v", len(claim.Events), err)
 	}
 }
+
+func TestScanFindsEventsBeforeTheFrontier(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.insert(10)
+	table.eventually("the frontier is above all events", func() bool {
+		table.publishAll(s)
+		return !s.searchFromStart.Load() && s.frontier.lowestSequence() > 10
+	})
+	table.exec(`update outbox.events set status = 'PENDING', published_at = null, finished_at = null, available_at = now() - interval '1 day',
+		waits_for = case sequence when 1 then 'relay' else 'time' end where sequence <= 2`)
+	if got := table.publishAll(s); len(got) > 0 {
+		t.Fatalf("published %v without a scan", got)
+	}
+	if _, err := s.Scan(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if got := table.publishAll(s); len(got) != 2 {
+		t.Errorf("published %v after the scan, want 1 and 2", got)
+	}
+}

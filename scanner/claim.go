@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -50,14 +49,6 @@ type DatabaseState struct {
 	LastSequence int64  // the highest sequence number that was assigned, also by open transactions
 }
 
-// laneHead describes the first events of a lane, as claim_new.sql returns them.
-type laneHead struct {
-	Lane      string     `json:"lane"`
-	Time      time.Time  `json:"time"`
-	Sequence  int64      `json:"sequence"`
-	NextDueAt *time.Time `json:"next_due_at"`
-}
-
 // ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
 // from the start of the index if fromStart is true. If ClaimNew returns an error, it has usually claimed nothing. But if the connection was
 // lost before the answer arrived, events may have been claimed. TakeOver hands them back.
@@ -67,6 +58,9 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	}
 	if fromStart {
 		s.frontier.nextSequence, s.frontier.oldest, s.frontier.due = 0, 0, lanePositions{}
+	}
+	if found := s.scanned.Swap(nil); found != nil {
+		s.frontier.moveBack(found)
 	}
 	if claim := s.retryRefusedClaims(ctx, limit); len(claim.Events)+len(claim.HeldKeys) > 0 {
 		return claim, DatabaseState{}, nil
@@ -97,7 +91,8 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
 	state.MayHaveClaims, state.MayHaveLostWrites = p.oldest > 0, f.polledAt.IsZero()
 	state.Xmax, state.LastSequence = p.snapshot.xmax, p.lastSequence
-	p.due = state.addLanes(heads, p.now)
+	p.due = firstPositions(heads)
+	state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {
 		s.setFrontier(frontier{})
 		if len(result.changedIDs) == 0 {
@@ -120,28 +115,25 @@ const maxNotified = 8
 // It returns an error only for an outage.
 func (s *Scanner) ClaimNotified(ctx context.Context, limit Limit) (Claim, error) {
 	limit.Events = min(limit.Events, maxNotified)
-	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNotified, limit, namedArgs{"start": s.frontier.nextSequence}, nil)
+	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimNotified, limit, namedArgs{"start": s.frontier.nearStart()}, nil)
 	if err != nil && isOutage(err) {
 		return Claim{}, err
 	}
 	return result.Claim, nil
 }
 
-// addLanes sets DueLanes and NextDue, and returns the position of the first event in each lane.
-func (state *DatabaseState) addLanes(heads []laneHead, now time.Time) (first lanePositions) {
+// addLanes sets DueLanes and NextDue.
+func (state *DatabaseState) addLanes(heads []laneHead, now time.Time) {
 	for _, head := range heads {
-		lane := Lane(slices.Index(laneNames[:], head.Lane))
-		first[lane] = timePosition{head.Time, head.Sequence}
 		state.MayHaveClaims = state.MayHaveClaims || !head.Time.After(now)
 		switch {
 		case head.NextDueAt == nil:
 		case head.NextDueAt.After(now):
 			state.NextDue = shorter(state.NextDue, head.NextDueAt.Sub(now))
 		default:
-			state.DueLanes = append(state.DueLanes, lane)
+			state.DueLanes = append(state.DueLanes, head.lane())
 		}
 	}
-	return first
 }
 
 func (s *Scanner) setFrontier(f frontier) {
@@ -159,7 +151,7 @@ func shorter(a *time.Duration, b time.Duration) *time.Duration {
 
 // ClaimDue claims the events of a lane whose time has come.
 //
-// A suspect is an event that may have killed the relays that tried to publish it: its lease has expired twice, or once with only one
+// A suspect is an event that may have killed the relays that tried to publish it: it was taken over twice, or once with only one
 // attempt left. If suspects is true, ClaimDue claims one suspect, so that the caller can publish it alone. If it is false, ClaimDue claims
 // only other events, and hasSuspects reports whether only suspects are left.
 func (s *Scanner) ClaimDue(ctx context.Context, lane Lane, suspects bool, limit Limit) (claim Claim, hasSuspects bool, err error) {

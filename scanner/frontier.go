@@ -150,19 +150,42 @@ func (f *frontier) after(p *poll) frontier {
 			next.due[lane] = timePosition{time: p.now}
 		}
 	}
-	if p.oldest > 0 {
-		next.oldest = min(next.oldest, p.oldest)
-	}
-	for lane, first := range p.due {
-		if !first.time.IsZero() && first.time.Before(next.due[lane].time) {
-			next.due[lane] = first
-		}
-	}
+	next.includeOldest(p)
 	next.claimedEnd = max(next.nextSequence, p.highestChanged+1)
 	if !p.limited { // other relays have claimed the rest
 		next.claimedEnd = max(next.claimedEnd, p.lastSequence+1, p.oldest+maxTakenOver) // oldest is higher if the sequence was set back
 	}
 	return next
+}
+
+// includeOldest makes sure that the positions of the oldest events are not after those that p has found.
+func (f *frontier) includeOldest(p *poll) {
+	if p.oldest > 0 {
+		f.oldest = min(f.oldest, p.oldest)
+	}
+	for lane, first := range p.due {
+		if !first.time.IsZero() && first.time.Before(f.due[lane].time) {
+			f.due[lane] = first
+		}
+	}
+}
+
+// moveBack lets the next claim search from the oldest events that a scan has found.
+func (f *frontier) moveBack(scan *poll) {
+	f.includeOldest(scan)
+	f.nextSequence = min(f.nextSequence, f.oldest)
+}
+
+// nearStart is like lowestSequence, but ignores transactions that are so old that a search for their events would be slow.
+func (f *frontier) nearStart() int64 {
+	const maxDistance = 250
+	start := f.nextSequence
+	for _, t := range f.openTransactions {
+		if t.lowestSequence >= f.nextSequence-maxDistance {
+			start = min(start, t.lowestSequence)
+		}
+	}
+	return start
 }
 
 // openAfter returns the transactions that may still be open after a claim.

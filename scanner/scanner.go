@@ -46,6 +46,7 @@ type Scanner struct {
 	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
 
 	frontier       frontier                 // where the next claim begins its search; only for the goroutine that claims
+	scanned        atomic.Pointer[poll]     // the result of Scan, until the next claim uses it
 	sharedFrontier atomic.Pointer[frontier] // a copy for other goroutines
 
 	searchFromStart atomic.Bool  // whether SearchFromStart was called after the last claim

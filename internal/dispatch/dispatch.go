@@ -29,6 +29,7 @@ type dispatcher struct {
 	claimTimeout     claimTimeout     // timeout of all claims except full scans
 	scanTimeout      claimTimeout     // timeout of full scans, which start at the lowest sequence number
 	lastSequence     int64            // last value of the sequence at the previous poll
+	claimedAt        time.Time        // when events were last claimed
 	nextSuspectAt    time.Time        // when the next suspect may be claimed
 	othersNotifiedAt time.Time        // when this relay last notified the other relays
 }
@@ -99,9 +100,9 @@ func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 // poll claims and publishes new events, and then the due events of each lane. It returns the claim of the new events.
 func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error) {
 	began := time.Now()
-	fullScan := d.schedule.fullScanDue(began)
+	fullScan := d.needsFullScan(began)
 	limit.DueWithin = 2 * d.ScanInterval() // the next poll is earlier than that
-	pollsOften := d.schedule.busy || wake.reason == ReasonNotify && began.Sub(d.schedule.polledAt) < shortLookAhead/2
+	pollsOften := d.schedule.busy || wake.reason == ReasonNotify && began.Sub(d.claimedAt) < shortLookAhead/2
 	if pollsOften {
 		limit.DueWithin = shortLookAhead
 	}
@@ -152,6 +153,7 @@ func (d *dispatcher) publish(ctx, drainCtx context.Context, claim scanner.Claim,
 	if len(claim.Events) == 0 {
 		return
 	}
+	d.claimedAt = time.Now()
 	d.opts.Metrics.EventsClaimed.WithLabelValues(string(reason)).Add(float64(len(claim.Events)))
 	d.opts.Logger.Debug("claimed", "claim_id", claim.ID, "events", len(claim.Events), "wake", reason)
 	failpoint.Here("claimed", claim.Events...)

@@ -12,6 +12,7 @@ import (
 // jobs returns the periodic jobs that end as soon as the relay begins to stop.
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
+		r.scanJob(),
 		r.sweepJob(),
 		periodic.Every(time.Second, r.retryRefused),
 		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),

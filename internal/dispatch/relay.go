@@ -48,6 +48,8 @@ type Outbox interface {
 	// ClaimNew claims events that have never been claimed. It starts at the frontier, the sequence number up to which earlier calls have
 	// searched, or at the lowest sequence number if fromStart is true.
 	ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limit) (scanner.Claim, scanner.DatabaseState, error)
+	// Scan searches from the lowest sequence number without claiming. The next ClaimNew takes what it has found.
+	Scan(ctx context.Context) (mayResume bool, err error)
 	// ClaimDue claims the due events of a lane: a single suspect if suspects is true, and otherwise no suspects.
 	ClaimDue(ctx context.Context, lane scanner.Lane, suspects bool, limit scanner.Limit) (claim scanner.Claim, hasSuspects bool, err error)
 
@@ -140,6 +142,7 @@ type Relay struct {
 
 	scanInterval  atomic.Int64  // in nanoseconds
 	mayResume     chan struct{} // receives a value when events may wait for a pause that has ended
+	scanNow       chan struct{} // requests a full scan beside the dispatcher
 	pollNow       chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
 	reportNow     chan struct{} // makes the relay save a report at once
 	mayHaveClaims chan struct{} // starts the takeover job
@@ -157,7 +160,7 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), mayHaveClaims: make(chan struct{}, 1), sweepNow: make(chan struct{}, 1),
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
+		scanNow: make(chan struct{}, 1), mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))
 	return r

@@ -91,6 +91,11 @@ func (f *fakes) ClaimNew(ctx context.Context, fromStart bool, limit scanner.Limi
 	return c, l, err
 }
 
+func (f *fakes) Scan(ctx context.Context) (bool, error) {
+	_, _, err := f.ClaimNew(ctx, true, scanner.Limit{})
+	return false, err
+}
+
 func (f *fakes) ClaimNotified(context.Context, scanner.Limit) (c scanner.Claim, _ error) {
 	f.locked(func() {
 		if len(f.pending) == 1 {

@@ -87,7 +87,10 @@ func (s *schedule) pollWithin(wait time.Duration) {
 // recordShortcut records that events were claimed without a poll. The same notification may have announced other work, so a poll follows.
 func (s *schedule) recordShortcut(at time.Time, events int) {
 	s.events += events
-	s.followUpBy(at.Add(minRateInterval))
+	s.followUpBy(at.Add(shortLookAhead))
+	if float64(s.events) > busyRate*minRateInterval.Seconds() { // a poll decides whether the relay is busy
+		s.followUpBy(s.rateMeasuredAt.Add(minRateInterval))
+	}
 }
 
 // followUpBy lets the next poll begin at this time at the latest.

@@ -58,7 +58,7 @@ func TestHowASleepEnds(t *testing.T) {
 		}
 		var polls int
 		f.locked(func() { polls = f.claims })
-		time.Sleep(minRateInterval)
+		time.Sleep(shortLookAhead)
 		synctest.Wait()
 		if f.claims != polls+1 {
 			t.Errorf("%d polls have followed the claim after a notification, want 1", f.claims-polls)
@@ -78,5 +78,27 @@ func TestHowASleepEnds(t *testing.T) {
 		}
 		cancel()
 		<-ended
+	})
+}
+
+func TestSlowScanDelaysNoEventsThatFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakes{ready: opened(), verdict: event.Acked, slow: 3 * time.Second}
+		stop := run(t, f)
+		defer stop()
+		time.Sleep(f.slow) // the first scan
+		for range 6 * time.Minute / (100 * time.Millisecond) {
+			f.locked(func() {
+				if f.pending = append(f.pending, event.Event{}); len(f.pending) > 5 {
+					t.Fatalf("%d events wait", len(f.pending))
+				}
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		f.locked(func() {
+			if f.scanned != 2 {
+				t.Errorf("%d full scans, want one at the start and one after five minutes", f.scanned)
+			}
+		})
 	})
 }
