@@ -13,7 +13,7 @@ import (
 // Definitions contains those parts of a schema that must stay as the migrations made them: functions, indexes and storage parameters.
 type Definitions struct {
 	Functions map[string]string // body of each function, by the function's name
-	Options   []string          // storage parameters of the events table, such as fillfactor=45
+	Options   []string          // storage parameters of the events table, such as fillfactor=80
 	Indexes   map[string]string // definition of each index after the word USING, by the index's name
 }
 

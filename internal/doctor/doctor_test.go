@@ -174,7 +174,7 @@ func TestDrift(t *testing.T) {
 	env.want(findings, "indexes", Failure, "events_due is missing")
 	env.want(findings, "indexes", Failure, "events_new is invalid")
 	env.want(findings, "indexes", Warning, "mine depends on status, which every claim changes")
-	env.want(findings, "storage parameters", Warning, "fillfactor=45")
+	env.want(findings, "storage parameters", Warning, "fillfactor=80")
 	env.want(findings, "scan interval", Warning, "until notifications work again")
 }
 

@@ -25,7 +25,7 @@ const (
 
 // tableState is the state of the events table, as the statement DoctorTable returns it.
 type tableState struct {
-	StorageParameters  []string   // the storage parameters of the table, such as fillfactor=45
+	StorageParameters  []string   // the storage parameters of the table, such as fillfactor=80
 	LiveRows, DeadRows int64      // PostgreSQL's estimates of the numbers of rows
 	LastAutovacuum     *time.Time // nil if there was none
 }

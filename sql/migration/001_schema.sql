@@ -110,7 +110,7 @@ create table {{.schema}}.events (
   payload            json        not null,
   constraint events_pkey primary key (id)
 ) with (
-  fillfactor = 45,                         -- leaves room on each page for a second version of every row, so that claims are HOT updates
+  fillfactor = 80,                         -- leaves room for HOT claims of a few events at a time (docs/performance.md, "Disk")
   autovacuum_vacuum_scale_factor = 0.002,  -- a small share, because most rows are finished, and only the few others change
   autovacuum_vacuum_threshold = 10000,
   autovacuum_vacuum_insert_scale_factor = 0.05,
