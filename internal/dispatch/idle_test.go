@@ -33,7 +33,7 @@ func (l *jobLog) during(period time.Duration) (polls int, jobs []string) {
 	l.locked(func() { l.claims, l.checks, l.jobs = 0, 0, nil })
 	time.Sleep(period)
 	l.locked(func() {
-		polls, jobs = l.claims, append(l.jobs, slices.Repeat([]string{"takeover"}, l.checks)...)
+		polls, jobs = l.claims, slices.Concat(l.jobs, slices.Repeat([]string{"takeover"}, l.checks))
 	})
 	return polls, jobs
 }
