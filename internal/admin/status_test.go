@@ -89,7 +89,7 @@ func TestManyWaitingEventsAreEstimated(t *testing.T) {
 func TestPublishedAreEstimatedInALargeTable(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	const many = 40_000
+	const many = 50_000 // more than 64 MiB
 	b.exec("begin")
 	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, published_at, finished_at)
 		select 'test', '1', 'test.event', to_json(repeat('x', 1000)), 'PUBLISHED', 'nothing', now(), now() from generate_series(1, $1)`, many)
