@@ -1,6 +1,6 @@
 # The commands for development. Each works in a clean checkout. `make help` lists them.
 
-VERSION  := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION  := $(shell git describe --tags --match 'v[0-9]*' --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/command.version=$(VERSION)
 TOOL     := go tool -modfile=tools/go.mod
 
@@ -57,6 +57,8 @@ model: ## check the models of the doorbell and of the order with spin, both ways
 
 lint: ## golangci-lint, and whether the code is formatted
 	$(TOOL) golangci-lint run ./...
+	cd outbox && go tool -modfile=../tools/go.mod golangci-lint run ./...
+	cd inbox && go tool -modfile=../tools/go.mod golangci-lint run ./...
 	cd lab && go tool -modfile=../tools/go.mod golangci-lint run ./...
 	cd deploy/chart && go tool -modfile=../../tools/go.mod golangci-lint run ./...
 

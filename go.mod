@@ -14,6 +14,8 @@ require (
 	github.com/jackc/pgxlisten v0.0.0-20250802141604-12b92425684c
 	github.com/jackc/tern/v2 v2.3.4
 	github.com/lmittmann/tint v1.2.1
+	github.com/outbox-relay/outbox-relay/inbox v0.1.0
+	github.com/outbox-relay/outbox-relay/outbox v0.1.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
 	github.com/rabbitmq/amqp091-go v1.16.0
@@ -64,3 +66,7 @@ require (
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260928230214-8a89bd6388cc // indirect
 	google.golang.org/grpc v1.83.2 // indirect
 )
+
+replace github.com/outbox-relay/outbox-relay/inbox => ./inbox
+
+replace github.com/outbox-relay/outbox-relay/outbox => ./outbox

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/inbox/internal/throttle"
 )
 
 // Consumer receives events from a RabbitMQ queue, and handles each event once. It acknowledges a message after the commit of the
@@ -66,7 +65,7 @@ const (
 // nil. Run starts as many goroutines as Options.Workers says, and one that deletes old rows if Options.Retention is positive. All of them
 // have ended when Run returns.
 func (c *Consumer) Run(ctx context.Context) error {
-	var pruning sync.WaitGroup
+	var pruning waitGroup
 	if c.opts.Retention > 0 {
 		pruning.Go(func() { c.prune(ctx) })
 	}
@@ -122,7 +121,7 @@ func (c *Consumer) runSession(ctx context.Context, url string) error {
 	sessionCtx, endSession := context.WithCancelCause(ctx)
 	defer endSession(nil)
 	queue := newDeliveryQueue(deliveries)
-	var workers sync.WaitGroup
+	var workers waitGroup
 	for range c.opts.Workers {
 		workers.Go(func() { c.runWorker(sessionCtx, url, queue) })
 	}

@@ -48,8 +48,15 @@ func FirstSeen(ctx context.Context, tx pgx.Tx, consumer string, eventID uuid.UUI
 	return Default.FirstSeen(ctx, tx, consumer, eventID)
 }
 
+// SQLTx is a transaction of database/sql: a *[sql.Tx], or a wrapper such as *sqlx.Tx or gorm.Tx.
+type SQLTx interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	// Commit is never called. It keeps callers from passing a *sql.DB, which would work outside of their transaction.
+	Commit() error
+}
+
 // FirstSeenSQL is like [FirstSeen], for a transaction of database/sql.
-func FirstSeenSQL(ctx context.Context, tx *sql.Tx, consumer string, eventID uuid.UUID) (bool, error) {
+func FirstSeenSQL(ctx context.Context, tx SQLTx, consumer string, eventID uuid.UUID) (bool, error) {
 	return Default.FirstSeenSQL(ctx, tx, consumer, eventID)
 }
 
@@ -60,12 +67,12 @@ func (s Schema) FirstSeen(ctx context.Context, tx pgx.Tx, consumer string, event
 }
 
 // FirstSeenSQL is like the function [FirstSeenSQL], for an inbox in schema s.
-func (s Schema) FirstSeenSQL(ctx context.Context, tx *sql.Tx, consumer string, eventID uuid.UUID) (first bool, err error) {
+func (s Schema) FirstSeenSQL(ctx context.Context, tx SQLTx, consumer string, eventID uuid.UUID) (first bool, err error) {
 	err = tx.QueryRowContext(ctx, s.callStatement("first_seen($1, $2)"), consumer, eventID).Scan(&first)
 	return first, s.explainError(err)
 }
 
-// callStatement returns a statement that calls one of the SQL functions in sql/migration/002_inbox.sql.
+// callStatement returns a statement that calls one of the SQL functions in sql/migration/001_schema.sql.
 func (s Schema) callStatement(function string) string {
 	return "select " + pgx.Identifier{string(s)}.Sanitize() + "." + function
 }

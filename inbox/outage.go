@@ -29,7 +29,7 @@ func classifyError(tx pgx.Tx, err error) error {
 	if errors.Is(err, ErrUnavailable) || errors.Is(err, ErrPoison) {
 		return err // Handle has already found out what the cause is
 	}
-	_, isFromServer := errors.AsType[*pgconn.PgError](err)
+	isFromServer := errors.As(err, new(*pgconn.PgError))
 	switch {
 	case hasSQLState(err, "08", "57P", // connection errors; shutdowns and crashes
 		"53200",  // out_of_memory, also if the transaction has too many locks
@@ -47,6 +47,7 @@ func classifyError(tx pgx.Tx, err error) error {
 // hasSQLState reports whether err is a PostgreSQL error whose code begins with one of the prefixes. The codes and their classes are listed
 // in appendix A of PostgreSQL's documentation.
 func hasSQLState(err error, prefixes ...string) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
+	var pg *pgconn.PgError
+	ok := errors.As(err, &pg)
 	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(pg.Code, prefix) })
 }

@@ -44,7 +44,7 @@ func TestPaymentsAreCreditedOnceWhoeverDies(t *testing.T) {
 	}
 }
 
-// A service outside of this module uses outbox and inbox.
+// A service outside of this module uses outbox and inbox, with the oldest versions of their dependencies.
 //
 //test:slow builds the example
 func TestServiceInAModuleOfItsOwn(t *testing.T) {
@@ -81,6 +81,11 @@ func TestServiceInAModuleOfItsOwn(t *testing.T) {
 	order("17")
 	order("18")
 	invoiced(2)
+	test := exec.CommandContext(t.Context(), "go", "-C", "../examples/service", "test", "-count=1", "-vet=off", "./producer")
+	test.Env = o.env()
+	if said, err := test.CombinedOutput(); err != nil {
+		t.Errorf("the service's own test: %v\n%s", err, said)
+	}
 	o.allPublished()
 	attempts := o.count("select attempts from outbox.events where aggregate_id = '17'") // several if the consumer's queue was late
 	o.exec("update outbox.events set status = 'PENDING', published_at = null, available_at = clock_timestamp() where aggregate_id = '17'")

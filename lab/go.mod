@@ -10,6 +10,8 @@ require (
 	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/outbox-relay/outbox-relay v0.0.0
+	github.com/outbox-relay/outbox-relay/inbox v0.1.0
+	github.com/outbox-relay/outbox-relay/outbox v0.1.0
 	github.com/rabbitmq/amqp091-go v1.16.0
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
@@ -61,3 +63,7 @@ require (
 )
 
 replace github.com/outbox-relay/outbox-relay => ../
+
+replace github.com/outbox-relay/outbox-relay/inbox => ../inbox
+
+replace github.com/outbox-relay/outbox-relay/outbox => ../outbox

@@ -44,8 +44,16 @@ func Enqueue(ctx context.Context, tx pgx.Tx, events ...Event) error {
 	return Default.Enqueue(ctx, tx, events...)
 }
 
+// SQLTx is a transaction of database/sql: a *[sql.Tx], or a wrapper such as *sqlx.Tx or gorm.Tx.
+type SQLTx interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	// Commit is never called. It keeps callers from passing a *sql.DB, which would work outside of their transaction.
+	Commit() error
+}
+
 // EnqueueSQL adds events to the outbox in a transaction of database/sql. It needs one round trip to the database for every 64 events.
-func EnqueueSQL(ctx context.Context, tx *sql.Tx, events ...Event) error {
+func EnqueueSQL(ctx context.Context, tx SQLTx, events ...Event) error {
 	return Default.EnqueueSQL(ctx, tx, events...)
 }
 
@@ -67,7 +75,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, events ...Event) error {
 const maxEventsPerInsert = 64
 
 // EnqueueSQL is like the function [EnqueueSQL], for an outbox in schema s.
-func (s Schema) EnqueueSQL(ctx context.Context, tx *sql.Tx, events ...Event) error {
+func (s Schema) EnqueueSQL(ctx context.Context, tx SQLTx, events ...Event) error {
 	rows, err := allInsertArgs(ctx, events)
 	if err != nil {
 		return err
@@ -106,7 +114,8 @@ func (s Schema) insertStatement(eventCount int) string {
 // explainError adds an explanation to an error from PostgreSQL, and says how to solve common problems. The error codes are listed in
 // appendix A of PostgreSQL's documentation.
 func (s Schema) explainError(err error) error {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
+	var pg *pgconn.PgError
+	ok := errors.As(err, &pg)
 	switch {
 	case err == nil:
 		return nil

@@ -16,6 +16,8 @@ jobs:
         with:
           fetch-depth: 0 # the version comes from the tags
           persist-credentials: false
+      - name: Check that the modules outbox and inbox have their tags
+        run: for module in outbox inbox; do git tag --points-at HEAD | grep -Fx "$module/$GITHUB_REF_NAME"; done
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"

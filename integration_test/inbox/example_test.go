@@ -7,7 +7,6 @@ import (
 	"log"
 	"log/slog"
 	"os"
-	"os/signal"
 	"sync"
 	"time"
 
@@ -189,34 +188,4 @@ func ExampleFirstSeen() {
 	}
 	fmt.Println(invoices, "invoice")
 	// Output: 1 invoice
-}
-
-// A consumer as a program, which writes an invoice for each order until Ctrl-C. The queue exists, and another one is bound to the
-// dead-letter exchange. Set Options.Declare if the consumer is to create them.
-func ExampleConsumer() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
-	if err != nil {
-		log.Panic(err)
-	}
-	defer pool.Close()
-
-	o := inbox.DefaultOptions()
-	o.Name = "billing"
-	o.AMQPURLs = []string{os.Getenv("AMQP_URL")}
-	o.Queue = "billing.orders"
-	o.DeadLetterExchange = "billing.dead"
-	o.Database = pool
-	o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
-		_, err := tx.Exec(ctx, "insert into invoices (order_id) values ($1)", m.AggregateID)
-		return err
-	}
-	consumer, err := inbox.New(o)
-	if err != nil {
-		log.Panic(err)
-	}
-	if err := consumer.Run(ctx); err != nil {
-		log.Panic(err)
-	}
 }

@@ -18,16 +18,18 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "insert into orders values ($1)", order); err != nil {
-			return err
-		}
-		return outbox.Enqueue(ctx, tx, outbox.Event{
-			AggregateType: "order", AggregateID: order, EventType: "service.order.placed",
-			Payload: fmt.Appendf(nil, `{"order": %q}`, order),
-		})
-	})
+	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return placeOrder(ctx, tx, order) })
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+func placeOrder(ctx context.Context, tx pgx.Tx, order string) error {
+	if _, err := tx.Exec(ctx, "insert into orders values ($1)", order); err != nil {
+		return err
+	}
+	return outbox.Enqueue(ctx, tx, outbox.Event{
+		AggregateType: "order", AggregateID: order, EventType: "service.order.placed",
+		Payload: fmt.Appendf(nil, `{"order": %q}`, order),
+	})
 }
