@@ -13,7 +13,7 @@ import (
 // requireAccess returns a handler that passes a request to next only if the client may read events.
 //
 // If a token is set, every request needs one. This includes requests from this machine, because a reverse proxy may have passed them on for
-// others. If no token is set and the server listens on a loopback address, the Host header must name a loopback address. Otherwise, a web
+// others. If no token is set, only clients on this machine may read, and the Host header must name a loopback address. Otherwise, a web
 // page in a local browser could read events through a domain name that an attacker resolves to 127.0.0.1
 // (https://en.wikipedia.org/wiki/DNS_rebinding).
 func (s *server) requireAccess(next http.Handler) http.Handler {
@@ -23,7 +23,9 @@ func (s *server) requireAccess(next http.Handler) http.Handler {
 		case needsToken && !hasToken(r, s.opts.OperatorToken) && !hasToken(r, s.opts.ViewerToken):
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			writeError(w, &httpError{http.StatusUnauthorized, "the request needs the header Authorization: Bearer TOKEN, with the relay's --api-token or --viewer-token"})
-		case !needsToken && s.opts.Loopback && !IsLoopback(r.Host):
+		case !needsToken && (!s.opts.Loopback || IsProxied(r)):
+			writeError(w, &httpError{http.StatusForbidden, "other machines can reach this address, so the API is off until the relay has an --api-token (OUTBOX_API_TOKEN)"})
+		case !needsToken && !IsLoopback(r.Host):
 			writeError(w, &httpError{http.StatusMisdirectedRequest, "the Host header must name the loopback, such as localhost"})
 		default:
 			next.ServeHTTP(w, r)
@@ -42,6 +44,17 @@ func IsLoopback(host string) bool {
 	}
 	ip, err := netip.ParseAddr(host)
 	return err == nil && ip.Unmap().IsLoopback()
+}
+
+// IsProxied reports whether the request came through a proxy. Then the user may be on another machine, although the relay sees a local
+// connection.
+func IsProxied(r *http.Request) bool {
+	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
+		if r.Header.Get(name) != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // hasToken reports whether the request's Authorization header contains the expected token.

@@ -2,7 +2,7 @@
 // converts requests and responses from and to JSON. Package admin reads and changes the events.
 //
 // There are two tokens: operators may read and change events with theirs, and viewers may only read. If no token for operators is set,
-// events can't be changed. If no token is set at all, everybody who can connect may read.
+// events can't be changed. If no token is set at all, events can be read only on a loopback address.
 package api
 
 import (
@@ -23,7 +23,7 @@ type Options struct {
 	DB            admin.Querier // must be a connection pool, because several requests use it at the same time
 	Schema        string
 	OperatorToken string // for reading and changing events; if empty, nobody can change events
-	ViewerToken   string // only for reading events; if both tokens are empty, everybody can read them
+	ViewerToken   string // only for reading events; if both tokens are empty, reading requires Loopback
 	Loopback      bool   // whether the server listens on a loopback address
 	// ReadTimeout is the timeout of requests that only read. Requests that change events have no timeout, because a redelivery with a maximum
 	// rate can take hours. They end when the client disconnects.

@@ -235,7 +235,13 @@ func TestAccess(t *testing.T) {
 	onlyViewers.want(403, "POST", "/api/redeliver", body, "--api-token", "Authorization", "Bearer a-token-for-viewers")
 
 	public := newTestAPI(t, func(o *api.Options) { o.OperatorToken, o.Loopback = "", false })
-	public.want(200, "GET", "/api/events", "", `"events":[]`, "Host", "relay.example")
+	for _, path := range []string{"/api/status", "/api/events", "/api/held", "/api/events/" + public.insertDead(1)[0]} {
+		public.want(403, "GET", path, "", "--api-token", "Host", "relay.example")
+		public.want(403, "GET", path, "", "--api-token", "Host", "localhost")
+		readOnly.want(403, "GET", path, "", "--api-token", "X-Forwarded-For", "192.0.2.1")
+	}
+	protected := newTestAPI(t, func(o *api.Options) { o.Loopback = false })
+	protected.want(200, "GET", "/api/events", "", `"events":[]`, "Host", "relay.example", "X-Forwarded-For", "192.0.2.1")
 	if s.count("DEAD") != 1 {
 		t.Error("the event was changed without permission")
 	}

@@ -47,7 +47,7 @@ func (c *RunCommand) newOperatorHandler(
 	}
 	loopback := api.IsLoopback(c.HTTPAddr)
 	if !loopback && c.APIToken == "" && c.ViewerToken == "" {
-		log.Warn("anybody who can connect to --http-addr can read events: set --api-token (OUTBOX_API_TOKEN) to require a token",
+		log.Warn("the API and the operations page are off: set --api-token (OUTBOX_API_TOKEN) to use them",
 			"http", c.HTTPAddr)
 	}
 	apiHandler, err := api.New(api.Options{

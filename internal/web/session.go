@@ -83,22 +83,11 @@ func isTLS(r *http.Request) bool {
 	return r.TLS != nil || strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
 }
 
-// isProxied reports whether the request came through a proxy. Then the user may be on another machine, although the relay sees a local
-// connection.
-func isProxied(r *http.Request) bool {
-	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
-		if r.Header.Get(name) != "" {
-			return true
-		}
-	}
-	return false
-}
-
 // readSession returns the session of the user who sent the request. The role of a user who has not signed in is nobody. But if the relay
 // has no tokens, users on the same machine are viewers.
 func (s *server) readSession(r *http.Request) session {
 	if !s.hasTokens() {
-		if s.opts.Loopback && api.IsLoopback(r.Host) && !isProxied(r) {
+		if s.opts.Loopback && api.IsLoopback(r.Host) && !api.IsProxied(r) {
 			return session{role: viewer}
 		}
 		return session{}
