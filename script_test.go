@@ -77,7 +77,7 @@ func (s *scripted) received(ts *testscript.TestScript, _ bool, args []string) {
 	s.channel(ts, func(ch *amqp.Channel) {
 		m, ok, err := ch.Get(queue, true)
 		ts.Check(err)
-		if !ok || m.MessageId != args[0] || m.Headers["x-outbox-redelivery"] != int64(1) {
+		if !ok || m.MessageId != args[0] || m.Headers["x-outbox-redelivery"] != "1" {
 			ts.Fatalf("got %t, %+v", ok, m)
 		}
 		if m, ok, _ := ch.Get(queue, true); ok {

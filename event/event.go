@@ -1,5 +1,5 @@
 // Package event contains the types that the parts of the relay share: a claimed event, the outcome of publishing it, what is written to the
-// table afterwards, and a relay's report about the events that it has published. It contains neither SQL nor AMQP.
+// table afterwards, and a relay's report about the events that it has published. It uses neither SQL nor AMQP.
 //
 // The status of an event changes as follows:
 //
@@ -42,9 +42,11 @@ type Event struct {
 	AggregateType string
 	AggregateID   string
 	Type          string
-	Payload       []byte  // body of the message, byte for byte as PostgreSQL returns it
-	ContentType   string  // if the column is null, the type that fits the payload column, such as application/json for jsonb
-	Headers       []byte  // a JSON object, or nil
+	Payload       []byte  // body of the message: the column payload or payload_bytes, byte for byte
+	ContentType   string  // if the column is null, application/json for payload, and application/octet-stream for payload_bytes
+	Headers       []byte  // a JSON object, JSON's null, or nil
+	Properties    []byte  // JSON, or nil; see MessageProperties
+	Mandatory     *bool   // whether the event needs a queue; if nil, the relay's setting --unroutable decides
 	RoutingKey    *string // if nil, the relay derives it from its template
 	Exchange      *string // if nil, the exchange in the relay's settings; if empty, AMQP's default exchange
 	Queue         *string // if not nil, only this queue gets the event, because an operator has redelivered it to this queue
@@ -55,9 +57,11 @@ type Event struct {
 	// WaitedFor is Outcome.Destination of the event's last outcome, or empty.
 	WaitedFor string
 
-	// Oversize is the size of payload and headers in bytes if it is above the relay's limit, and otherwise 0. Then Payload and Headers were
+	// Oversize is the size of payload, headers and properties in bytes if it is above the relay's limit, and otherwise 0. Then they were
 	// not read, and the event is Unsendable.
 	Oversize int
+	// AmbiguousPayload reports whether both payload and payload_bytes were read, or neither. Then the event is Unsendable.
+	AmbiguousPayload bool
 
 	// If OrderingKey is not empty, the event is published only after all earlier events with the same key. Held reports whether it had to
 	// wait for one of them.
@@ -66,6 +70,21 @@ type Event struct {
 
 	ClaimedAt  time.Time     // when the event was claimed, by this process's clock
 	LagAtClaim time.Duration // time from when the event could first be sent until it was claimed, by the database's clock
+}
+
+// Size returns the size of the event's payload, headers and properties in bytes.
+func (e *Event) Size() int { return len(e.Payload) + len(e.Headers) + len(e.Properties) }
+
+// NeedsQueue reports whether the event may become PUBLISHED only if a queue has it, or returns byDefault if the producer has not said so.
+// An event that an operator has redelivered to one queue must always arrive there.
+func (e *Event) NeedsQueue(byDefault bool) bool {
+	switch {
+	case e.Queue != nil:
+		return true
+	case e.Mandatory != nil:
+		return *e.Mandatory
+	}
+	return byDefault
 }
 
 // LagAt returns the lag of the event at time t, that is, the time since the event was created or, if it was scheduled or redelivered, since
@@ -86,7 +105,7 @@ const (
 	Unsent Verdict = iota
 	// Unknown: the event was sent, but no confirm came. It may have arrived.
 	Unknown
-	// Acked: RabbitMQ confirmed the event and routed it to at least one queue.
+	// Acked: RabbitMQ confirmed the event, and routed it to at least one queue unless Event.Mandatory is false.
 	Acked
 	// Nacked: a queue rejected the event (basic.nack), because the queue is full, has no leader or has failed. Other queues may have the
 	// event.
@@ -96,7 +115,7 @@ const (
 	// ClosedChannel: RabbitMQ closed the channel or the connection because of this event, for example because its exchange or a permission is
 	// missing. RabbitMQ may accept the event after somebody has created the exchange or granted the permission.
 	ClosedChannel
-	// Unsendable: the event can never be sent as it is, because it is too large or has a header that AMQP does not support.
+	// Unsendable: the event can never be sent as it is, because it is too large or has a header or property that AMQP does not support.
 	Unsendable
 )
 

@@ -92,7 +92,7 @@ func (c *Consumer) newDeadLetter(m *Message, failure error, attempts int) amqp.P
 	return amqp.Publishing{
 		Headers: headers, ContentType: m.ContentType, ContentEncoding: m.ContentEncoding, DeliveryMode: amqp.Persistent,
 		Priority: m.Priority, CorrelationId: m.CorrelationId, MessageId: m.MessageId, Timestamp: m.Timestamp, Type: m.Type,
-		AppId: m.AppId, Body: m.Body,
+		AppId: m.AppId, ReplyTo: m.ReplyTo, Body: m.Body, // no Expiration, so that the dead letter stays in its queue
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -64,11 +65,10 @@ func (o *Options) parseMessage(d *amqp.Delivery) (m *Message, err error) {
 		m.Exchange = exchange
 		m.RoutingKey, _ = d.Headers["x-outbox-routing-key"].(string)
 	}
-	switch sequence := d.Headers["x-outbox-sequence"].(type) {
-	case int64:
-		m.Sequence = sequence
-	case int32: // a client that has republished the message may have encoded the number in the smallest type
-		m.Sequence = int64(sequence)
+	if text, ok := d.Headers["x-outbox-sequence"].(string); ok {
+		if sequence, err := strconv.ParseInt(text, 10, 64); err == nil {
+			m.Sequence = sequence
+		}
 	}
 	if m.EventID, err = uuid.Parse(d.MessageId); err != nil {
 		return m, fmt.Errorf("%w: its message_id %.50q is not a UUID", ErrPoison, d.MessageId)

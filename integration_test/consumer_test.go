@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"sync"
 	"time"
 
@@ -172,11 +173,8 @@ func (c *consumer) record(m *amqp.Delivery) {
 	if err == nil {
 		err = json.Unmarshal(m.Body, &body)
 	}
-	attempt, ok := m.Headers["x-outbox-attempt"].(int64)
-	if !ok {
-		attempt32, _ := m.Headers["x-outbox-attempt"].(int32)
-		attempt = int64(attempt32)
-	}
+	text, _ := m.Headers["x-outbox-attempt"].(string)
+	attempt, _ := strconv.ParseInt(text, 10, 64)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {

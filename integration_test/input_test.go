@@ -30,49 +30,34 @@ func (o *outbox) mailbox() (next func() amqp.Delivery) {
 	}
 }
 
-// The column's type changes under the running relay.
+// JSON and other formats share one table.
 func TestPayloadsOfEveryType(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	next := o.mailbox()
 	relay := o.relay(noScan).asleep(o)
 	for _, column := range []struct {
-		name, using, contentType string
-		same                     []any    // arrive byte for byte
-		other                    []string // arrive otherwise: pairs
-		refused                  []any    // by PostgreSQL
+		name, contentType string
+		same              []any // arrive byte for byte
+		refused           []any // by PostgreSQL
 	}{
 		{
-			name: "json", contentType: "application/json",
+			name: "payload", contentType: "application/json",
 			same: []any{
-				" {\"b\": 12345678901234567890, \"a\": 1e2,\n\t\"a\": [ ]} ", `"\u0000 é 📮"`, `""`, "null",
+				" {\"b\": 12345678901234567890, \"a\": 1e2,\n\t\"a\": [ ]} ", `"\u0000 é 📮"`, `""`, "null", `{"n":"M\u00fcller"}`, `"C:\\new"`,
 				`"` + strings.Repeat("x", 1<<20) + `"`,
 			},
 			refused: []any{"", "{", "\xff"},
 		},
 		{
-			name: "text", using: "payload::text", contentType: "text/plain; charset=utf-8",
-			same:    []any{"", " ", `\u0000`, `{"b": 12345678901234567890, "a": 1e2}`, "é 📮\r\n", strings.Repeat("x", 1<<20)},
-			refused: []any{"\x00", "\xff"},
-		},
-		{
-			name: "bytea", using: "convert_to(payload, 'UTF8')", contentType: "application/octet-stream",
-			same: []any{[]byte{}, []byte("\x00\xff\xfe"), slices.Repeat([]byte{0, 255}, 1<<19)},
-		},
-		{
-			name: "jsonb", using: "'{}'", contentType: "application/json",
-			same:    []any{"12345678901234567890", `""`},
-			other:   []string{`{"bb":1,"a":12345678901234567890,"a":1e2}`, `{"a": 100, "bb": 1}`},
-			refused: []any{"", `"\u0000"`},
+			name: "payload_bytes", contentType: "application/octet-stream",
+			same:    []any{[]byte{}, []byte("\x00\xff\xfe"), []byte(`"C:\\new" \x41`), slices.Repeat([]byte{0, 255}, 1<<19)},
+			refused: []any{nil},
 		},
 	} {
-		if column.using != "" {
-			o.exec("alter table " + o.events + " alter column payload type " + column.name + " using " + column.using)
-			o.pool.Reset() // its connections know the old type
-		}
 		insert := func(payload any) error {
 			_, err := o.pool.Exec(t.Context(), "insert into "+o.events+
-				" (aggregate_type, aggregate_id, event_type, payload) values ('test', '1', $2, $1)", payload, column.name)
+				" (aggregate_type, aggregate_id, event_type, "+column.name+") values ('test', '1', $2, $1)", payload, column.name)
 			return err
 		}
 		arrives := func(payload any, want string) {
@@ -86,9 +71,6 @@ func TestPayloadsOfEveryType(t *testing.T) {
 		}
 		for _, payload := range column.same {
 			arrives(payload, fmt.Sprintf("%s", payload))
-		}
-		for pair := range slices.Chunk(column.other, 2) {
-			arrives(pair[0], pair[1])
 		}
 		for _, payload := range column.refused {
 			if insert(payload) == nil {
@@ -117,7 +99,7 @@ func TestHeadersOfEveryType(t *testing.T) {
 		"text": "é 📮", "empty": "", "true": true, "null": nil, "integer": int64(-7),
 		"20 digits": "12345678901234567890", "fraction": 0.25, "array": []any{int64(1), "a", []any{nil}, amqp.Table{"b": false}},
 		"object": amqp.Table{"in": amqp.Table{"side": []any{2.5}}}, "traceparent": "00-1-2-01",
-		"x-outbox-attempt": int64(1), "x-outbox-sequence": int64(1),
+		"x-outbox-attempt": "1", "x-outbox-sequence": "1",
 		"x-outbox-aggregate-type": "test", "x-outbox-aggregate-id": "1",
 	}
 	if !reflect.DeepEqual(got, want) {

@@ -15,8 +15,8 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 )
 
-// Event is an event about an aggregate, the entity that was changed. AggregateType, AggregateID, EventType and Payload are required.
-// Strings may have at most 255 bytes, except for OrderingKey.
+// Event is an event about an aggregate, the entity that was changed. AggregateType, AggregateID, EventType, and either Payload or
+// PayloadBytes are required. Strings may have at most 255 bytes, except for OrderingKey.
 type Event struct {
 	// ID becomes the message_id, by which consumers recognize the event. If it is zero, the event gets a new UUID of version 7. Such UUIDs
 	// begin with the time, so new events are next to each other in the index of the primary key, which makes inserting them fast.
@@ -26,15 +26,12 @@ type Event struct {
 	AggregateID   string // the id of the aggregate
 	EventType     string // what happened, such as "payment.captured"; by default also the routing key
 
-	// Payload becomes the body of the message, byte for byte. It must be JSON, unless you have changed the type of the payload column.
-	//
-	// If you have changed this type, do not set pgx's default_query_exec_mode to exec or simple_protocol. In these modes pgx does not know the
-	// type of the column, and silently stores wrong data if the payload is not JSON, or if the column has the type bytea. With PgBouncer, use
-	// the mode cache_describe instead.
+	// Payload becomes the body of the message, byte for byte. It must be JSON.
 	Payload []byte
+	// PayloadBytes replaces Payload for a body in any other format, such as Protobuf. For an empty body it must be empty, but not nil.
+	PayloadBytes []byte
 
-	// ContentType is the content type of the message. If it is empty, the relay chooses it by the type of the payload column: application/json
-	// for json and jsonb, text/plain for text, and application/octet-stream for bytea.
+	// ContentType is the content type of the message. The default is application/json, or application/octet-stream for PayloadBytes.
 	ContentType string
 
 	// Headers become headers of the message. Package encoding/json must be able to encode the values. Names that begin with x-outbox- are
@@ -42,11 +39,17 @@ type Event struct {
 	// of its parameter ctx (https://www.w3.org/TR/trace-context/).
 	Headers map[string]any
 
+	// Properties become properties of the message.
+	Properties Properties
+
 	// RoutingKey is the routing key of the message. If it is empty, the relay uses its setting --routing-key.
 	RoutingKey string
 	// Exchange is the exchange that gets the message. If it is nil, the relay uses its setting --exchange. If it points to "", the message
 	// goes to AMQP's default exchange, where RoutingKey is the name of a queue.
 	Exchange *string
+	// Mandatory says whether the event needs a queue. If it points to false, as new(bool) does, the event counts as published even if no
+	// queue is bound for it. If it is nil, the relay's setting --unroutable decides, and by default the event is retried.
+	Mandatory *bool
 
 	// OrderingKey makes the relay publish events with the same key one after another, in the order in which they were inserted. Events with
 	// other keys, or without a key, do not wait. The key has at most 511 characters.
@@ -93,6 +96,10 @@ func (e *Event) insertArgs(trace propagation.MapCarrier) ([]any, error) {
 	if err != nil {
 		return nil, err
 	}
+	properties, err := e.Properties.encode()
+	if err != nil {
+		return nil, err
+	}
 	id := e.ID
 	if id == uuid.Nil {
 		if id, err = uuid.NewV7(); err != nil {
@@ -103,13 +110,15 @@ func (e *Event) insertArgs(trace propagation.MapCarrier) ([]any, error) {
 	if !e.AvailableAt.IsZero() {
 		availableAt = &e.AvailableAt
 	}
-	var payload any = e.Payload
-	if json.Valid(e.Payload) {
+	var payload, payloadBytes any // nil becomes NULL with every driver
+	if e.PayloadBytes != nil {
+		payloadBytes = e.PayloadBytes
+	} else {
 		payload = json.RawMessage(e.Payload) // with the simple protocol pgx would send []byte as bytea, and not as JSON
 	}
 	return []any{
 		id, e.AggregateType, e.AggregateID, e.EventType, payload, nullIfEmpty(e.ContentType), headers, nullIfEmpty(e.RoutingKey),
-		e.Exchange, nullIfEmpty(e.orderingKey()), e.Bulk, availableAt, e.Delay.Seconds(),
+		e.Exchange, nullIfEmpty(e.orderingKey()), e.Bulk, payloadBytes, properties, e.Mandatory, availableAt, e.Delay.Seconds(),
 	}, nil
 }
 
@@ -178,6 +187,11 @@ func (e *Event) validate() error {
 		{"RoutingKey", e.RoutingKey},
 		{"Exchange", exchange},
 		{"OrderingKey", e.OrderingKey},
+		{"Properties.ReplyTo", e.Properties.ReplyTo},
+		{"Properties.CorrelationID", e.Properties.CorrelationID},
+		{"Properties.ContentEncoding", e.Properties.ContentEncoding},
+		{"Properties.Type", e.Properties.Type},
+		{"Properties.AppID", e.Properties.AppID},
 	} {
 		required := slices.Contains([]string{"AggregateType", "AggregateID", "EventType"}, f.name)
 		switch {
@@ -194,8 +208,12 @@ func (e *Event) validate() error {
 		return fmt.Errorf("OrderingKey must have at most 511 characters, and has %d", utf8.RuneCountInString(e.OrderingKey))
 	case e.Ordered && e.OrderingKey != "":
 		return errors.New("Ordered and OrderingKey must not both be set")
-	case e.Payload == nil:
-		return errors.New("Payload must not be nil")
+	case e.Payload == nil && e.PayloadBytes == nil:
+		return errors.New("Payload must not be nil, unless PayloadBytes is set")
+	case e.Payload != nil && e.PayloadBytes != nil:
+		return errors.New("Payload and PayloadBytes must not both be set")
+	case e.Payload != nil && !json.Valid(e.Payload):
+		return errors.New("Payload is not JSON; use PayloadBytes for other formats")
 	case e.Delay < 0:
 		return fmt.Errorf("Delay must not be negative, and is %s", e.Delay)
 	case e.Delay > 0 && !e.AvailableAt.IsZero():

@@ -89,11 +89,11 @@ func (s Schema) EnqueueSQL(ctx context.Context, tx SQLTx, events ...Event) error
 }
 
 // insertStatement returns the statement that inserts the given number of events.
-// The parameter of the payload has no cast to jsonb, because users may have changed the type of the column.
 func (s Schema) insertStatement(eventCount int) string {
-	const plainColumns = 11 // number of columns before available_at; they have one parameter each, and available_at has two
+	const plainColumns = 14 // number of columns before available_at; they have one parameter each, and available_at has two
 	const parametersPerEvent = plainColumns + 2
-	const columns = "id, aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange, ordering_key, bulk, available_at"
+	const columns = "id, aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange, ordering_key, bulk, " +
+		"payload_bytes, properties, mandatory, available_at"
 	var b strings.Builder
 	fmt.Fprintf(&b, "insert into %s (%s) values ", pgx.Identifier{string(s), "events"}.Sanitize(), columns)
 	for i := range eventCount {

@@ -14,7 +14,7 @@ import (
 // errConfirmTimeout means that RabbitMQ did not confirm an event within Options.ConfirmTimeout.
 var errConfirmTimeout = errors.New("RabbitMQ gave no confirm in time (--confirm-timeout)")
 
-const mandatory, immediate = true, false // flags of all messages
+const immediate = false // a flag of all messages
 
 // batch contains the events of one call of Publish, and their outcomes. All events are sent on the same session.
 type batch struct {
@@ -110,7 +110,7 @@ func (b *batch) publish(ctx context.Context, i int, now time.Time) (askAgain <-c
 		b.outcomes[i] = d.outcome
 		return d.askAgain
 	}
-	if b.confirms[i], err = b.session.ch.PublishWithDeferredConfirm(dest.exchange, dest.routingKey, mandatory, immediate, msg); err != nil {
+	if b.confirms[i], err = b.session.ch.PublishWithDeferredConfirm(dest.exchange, dest.routingKey, isMandatory(&b.events[i]), immediate, msg); err != nil {
 		// RabbitMQ discards a message that it has received only in part, so this event counts as not sent.
 		b.outcomes[i].Reason = "the connection to RabbitMQ was lost: " + errorText(err)
 		return nil

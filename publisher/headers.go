@@ -13,7 +13,19 @@ import (
 )
 
 // headerPrefix is the prefix of the headers that the relay adds. If an event's own headers have this prefix, they are not sent.
+// The relay's headers are all strings, because some consumers, such as Watermill, refuse other types.
 const headerPrefix = "x-outbox-"
+
+// isBrokerHeader reports whether RabbitMQ or one of its plugins records the history of a message in this header. Events have such headers
+// if a service copies them from a message that it has received. They are not sent, because RabbitMQ trusts their contents. For example, a
+// queue of RabbitMQ 3.10 crashes when it dead-letters a message with a malformed x-death.
+func isBrokerHeader(name string) bool {
+	switch name {
+	case "x-death", "x-delivery-count", "x-acquired-count", "x-stream-offset", "x-received-from", "x-shovelled", "x-invalid-headers":
+		return true
+	}
+	return strings.HasPrefix(name, "x-first-death-") || strings.HasPrefix(name, "x-last-death-")
+}
 
 // parseHeaders parses an event's headers, which are a JSON object, and adds them to table. JSON objects in it become AMQP tables, and JSON
 // arrays become AMQP arrays. A number becomes an int64 or a float64, or a string if neither type can hold all its digits.
@@ -25,7 +37,7 @@ func parseHeaders(table amqp.Table, object []byte) error {
 		return fmt.Errorf("its headers are not a JSON object: %w", err)
 	}
 	for name, v := range members {
-		if strings.HasPrefix(name, headerPrefix) {
+		if strings.HasPrefix(name, headerPrefix) || isBrokerHeader(name) {
 			continue
 		}
 		field, err := toHeaderField(v)

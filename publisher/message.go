@@ -1,8 +1,9 @@
 package publisher
 
 import (
+	"errors"
 	"fmt"
-	"time"
+	"strconv"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -17,11 +18,6 @@ const (
 	// maxPayload is the maximum size of a payload in bytes. This is the highest value that RabbitMQ allows for its setting
 	// max_message_size. If the setting is lower, RabbitMQ itself denies messages that are too large.
 	maxPayload = 512 << 20
-
-	// headerFrameOverhead is the size in bytes of the frame with a message's headers and properties (AMQP 0-9-1, 4.2.6.1), without the
-	// strings and the table of headers in it: 8 for the frame, 14 for class, weight, body size and flags, 1 for the delivery mode, 8 for
-	// the timestamp, and 5 for the lengths of five short strings.
-	headerFrameOverhead = 8 + 14 + 1 + 8 + 5
 )
 
 // destination is an exchange with a routing key.
@@ -52,7 +48,14 @@ func newMessageBuilder(exchange string, key routingKeyFunc) *messageBuilder {
 // build.
 func (m *messageBuilder) build(e *event.Event, frameMax int) (destination, amqp.Publishing, error) {
 	if e.Oversize > 0 {
-		return destination{}, amqp.Publishing{}, fmt.Errorf("its payload and headers have %d bytes, which is more than --max-event-bytes allows", e.Oversize)
+		return destination{}, amqp.Publishing{}, fmt.Errorf("its payload, headers and properties have %d bytes, which is more than --max-event-bytes allows", e.Oversize)
+	}
+	if e.AmbiguousPayload {
+		return destination{}, amqp.Publishing{}, errors.New("it must have exactly one of payload and payload_bytes")
+	}
+	properties, err := e.MessageProperties()
+	if err != nil {
+		return destination{}, amqp.Publishing{}, err
 	}
 	dest, err := m.resolveDestination(e)
 	if err != nil {
@@ -66,13 +69,13 @@ func (m *messageBuilder) build(e *event.Event, frameMax int) (destination, amqp.
 	}
 	m.headers[headerPrefix+"aggregate-type"] = e.AggregateType
 	m.headers[headerPrefix+"aggregate-id"] = e.AggregateID
-	m.headers[headerPrefix+"sequence"] = e.Sequence
-	m.headers[headerPrefix+"attempt"] = int64(e.Attempt)
+	m.headers[headerPrefix+"sequence"] = strconv.FormatInt(e.Sequence, 10)
+	m.headers[headerPrefix+"attempt"] = strconv.Itoa(e.Attempt)
 	if e.OrderingKey != "" {
 		m.headers[headerPrefix+"ordering-key"] = e.OrderingKey
 	}
 	if e.Redeliveries > 0 {
-		m.headers[headerPrefix+"redelivery"] = int64(e.Redeliveries)
+		m.headers[headerPrefix+"redelivery"] = strconv.Itoa(e.Redeliveries)
 	}
 	if e.Queue != nil {
 		if err := m.addUsualDestination(e); err != nil {
@@ -80,18 +83,26 @@ func (m *messageBuilder) build(e *event.Event, frameMax int) (destination, amqp.
 		}
 	}
 	msg := amqp.Publishing{
-		Headers:       m.headers,
-		ContentType:   e.ContentType,
-		DeliveryMode:  amqp.Persistent,
-		CorrelationId: e.AggregateID,
-		MessageId:     e.ID.String(),
-		Timestamp:     timestamp(e.CreatedAt),
-		Type:          e.Type,
-		AppId:         appID,
-		Body:          e.Payload,
+		Headers:         m.headers,
+		ContentType:     e.ContentType,
+		DeliveryMode:    amqp.Persistent,
+		MessageId:       e.ID.String(),
+		Priority:        properties.Priority,
+		Expiration:      properties.Expiration,
+		ReplyTo:         properties.ReplyTo,
+		CorrelationId:   properties.CorrelationID,
+		ContentEncoding: properties.ContentEncoding,
+		Type:            properties.Type,
+		AppId:           properties.AppID,
+		Timestamp:       properties.Timestamp,
+		Body:            e.Payload,
 	}
 	return dest, msg, checkLimits(dest, &msg, frameMax)
 }
+
+// isMandatory reports whether RabbitMQ has to return the event's message if no queue gets it. By default it has to, also with
+// --unroutable=accept, so that the relay can count such events.
+func isMandatory(e *event.Event) bool { return e.NeedsQueue(true) }
 
 // addUsualDestination is called if an event is redelivered to a single queue. The message then has an empty exchange, and the queue's name
 // as the routing key. So addUsualDestination adds the usual exchange and routing key as headers, which the consumer reads. It also removes
@@ -139,15 +150,6 @@ func (m *messageBuilder) destinationOf(e *event.Event) destination {
 	return dest
 }
 
-// timestamp returns t as the timestamp of a message, or the zero time if t is before 1970, because AMQP has no such timestamps. The AMQP
-// client does not send the zero time.
-func timestamp(t time.Time) time.Time {
-	if t.Unix() < 0 {
-		return time.Time{}
-	}
-	return t
-}
-
 // checkLimits returns an error if a message exceeds a limit of AMQP. If the message were sent, the AMQP client or RabbitMQ would close the
 // channel or the connection, which other events use as well.
 func checkLimits(dest destination, msg *amqp.Publishing, frameMax int) error {
@@ -165,12 +167,29 @@ func checkLimits(dest destination, msg *amqp.Publishing, frameMax int) error {
 	if len(msg.Body) > maxPayload {
 		return fmt.Errorf("its payload has %d bytes; RabbitMQ accepts at most %d, whatever its max_message_size", len(msg.Body), maxPayload)
 	}
-	size := headerFrameOverhead + tableSize(msg.Headers) +
-		len(msg.ContentType) + len(msg.CorrelationId) + len(msg.MessageId) + len(msg.Type) + len(msg.AppId)
-	if frameMax > 0 && size > frameMax {
+	if size := headerFrameSize(msg); frameMax > 0 && size > frameMax {
 		return fmt.Errorf("its headers and properties need a frame of %d bytes; RabbitMQ accepts at most %d (frame_max)", size, frameMax)
 	}
 	return nil
+}
+
+// headerFrameSize returns the size in bytes of the frame with a message's headers and properties (AMQP 0-9-1, 4.2.6.1).
+func headerFrameSize(msg *amqp.Publishing) int {
+	size := 8 + 14 + 1 + tableSize(msg.Headers) // the frame; class, weight, body size and flags; the delivery mode
+	for _, text := range [...]string{
+		msg.ContentType, msg.ContentEncoding, msg.CorrelationId, msg.ReplyTo, msg.Expiration, msg.MessageId, msg.Type, msg.AppId,
+	} {
+		if text != "" {
+			size += 1 + len(text)
+		}
+	}
+	if msg.Priority > 0 {
+		size++
+	}
+	if !msg.Timestamp.IsZero() {
+		size += 8
+	}
+	return size
 }
 
 // checkShortString returns an error if a value is too long for an AMQP short string. The parameter name describes the value in the error.

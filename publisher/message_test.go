@@ -45,8 +45,8 @@ func TestHeaderValues(t *testing.T) {
 	}
 }
 
-// The table in docs/producers-and-consumers.md must list each header that the relay adds.
-func TestHeadersAreDocumented(t *testing.T) {
+// The table in docs/producers-and-consumers.md must list each header that the relay adds. Watermill accepts only strings.
+func TestOwnHeadersAreDocumentedStrings(t *testing.T) {
 	page, err := os.ReadFile("../docs/producers-and-consumers.md")
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +71,10 @@ func TestHeadersAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name := range message.Headers {
+	for name, value := range message.Headers {
+		if _, ok := value.(string); !ok {
+			t.Errorf("the header %s has the type %T", name, value)
+		}
 		if !strings.Contains(string(page), "`"+name+"`") {
 			t.Errorf("the page does not name the header %s", name)
 		}
@@ -187,7 +190,7 @@ func FuzzMessage(f *testing.F) {
 		if size := tableSize(msg.Headers); size != len(encoded(t, msg.Headers)) {
 			t.Errorf("tableSize returns %d, want %d: %v", size, len(encoded(t, msg.Headers)), msg.Headers)
 		}
-		if msg.Headers[headerPrefix+"sequence"] != n || msg.Headers[headerPrefix+"attempt"] != n {
+		if msg.Headers[headerPrefix+"sequence"] != fmt.Sprint(n) || msg.Headers[headerPrefix+"attempt"] != fmt.Sprint(n) {
 			t.Error(msg.Headers)
 		}
 	})

@@ -38,13 +38,13 @@ func TestAcked(t *testing.T) {
 		}
 		want := amqp.Table{
 			"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": fmt.Sprint(i),
-			"x-outbox-sequence": int64(i + 1), "x-outbox-attempt": int64(1),
+			"x-outbox-sequence": fmt.Sprint(i + 1), "x-outbox-attempt": "1",
 		}
 		switch i {
 		case 0:
 			want["traceparent"], want["big"], want["n"] = "00-1", "12345678901234567890", int64(7)
 		case 2:
-			want["x-outbox-redelivery"] = int64(3)
+			want["x-outbox-redelivery"] = "3"
 		}
 		if fmt.Sprint(got.Headers) != fmt.Sprint(want) {
 			t.Errorf("got headers %v, want %v", got.Headers, want)
@@ -89,7 +89,7 @@ func TestOnlyOneQueue(t *testing.T) {
 		t.Fatalf("the queue got nothing: %v", err)
 	}
 	for name, want := range map[string]any{
-		"x-outbox-exchange": "outbox", "x-outbox-routing-key": "order.placed", "x-outbox-redelivery": int64(1), "tenant": "a", "CC": nil,
+		"x-outbox-exchange": "outbox", "x-outbox-routing-key": "order.placed", "x-outbox-redelivery": "1", "tenant": "a", "CC": nil,
 	} {
 		if got.Headers[name] != want {
 			t.Errorf("header %s is %v, want %v", name, got.Headers[name], want)

@@ -70,7 +70,7 @@ func (p *Publisher) sendProbe(ctx context.Context, s *session, pr *probe, onTime
 	var confirm *amqp.DeferredConfirmation
 	if err = errors.Join(err, ctx.Err()); err == nil {
 		_, msg, _ := newMessageBuilder(p.opts.Exchange, p.routingKey).build(&pr.event, 0) // the batch has checked the event
-		confirm, err = ch.PublishWithDeferredConfirm(pr.dest.exchange, pr.dest.routingKey, mandatory, immediate, msg)
+		confirm, err = ch.PublishWithDeferredConfirm(pr.dest.exchange, pr.dest.routingKey, isMandatory(&pr.event), immediate, msg)
 	}
 	if err != nil {
 		return event.Outcome{Reason: "no channel to RabbitMQ: " + err.Error(), RetryAfter: tickInterval}, amqp.ErrClosed
@@ -85,7 +85,7 @@ func (p *Publisher) sendProbe(ctx context.Context, s *session, pr *probe, onTime
 		if cause == nil || s.isLost() || !onTimeout() {
 			break
 		}
-		pr.event.Payload, pr.event.Headers = nil, nil // they no longer count as in flight
+		pr.event.Payload, pr.event.Headers, pr.event.Properties = nil, nil, nil // they no longer count as in flight
 	}
 	switch {
 	case isOnlyChannelClosed(cause): // the main channel, so this event is not the cause

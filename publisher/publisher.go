@@ -4,6 +4,7 @@
 // Contract:
 //
 //   - Acked means that RabbitMQ confirmed the message and routed it to at least one queue, or that a delayed exchange keeps it.
+//     If Event.Mandatory is false, it means only that RabbitMQ confirmed the message.
 //   - Returned, ClosedChannel and Unsendable mean that the event or its destination is the cause of the failure. A lost connection, an
 //     alarm, a missing configured exchange or a slow RabbitMQ leads to Unsent or Unknown, and a queue that rejects messages leads to
 //     Nacked.

@@ -161,12 +161,12 @@ func TestLimitsAreTheBrokers(t *testing.T) {
 	declareQueue(t, ch, "all", "outbox", "#", amqp.Table{"x-max-length": int32(0)})
 	events := newEvents("a", 1)
 	events[0].Headers = []byte(`{"a":""}`)
+	events[0].Properties = []byte(`{"priority": 1, "expiration": 315360000000, "reply_to": "replies of billing", "content_encoding": "quoted-printable"}`)
 	_, msg, err := b.builder.build(&events[0], 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	room := 131072 - headerFrameOverhead - tableSize(msg.Headers) - len(msg.ContentType) - len(msg.CorrelationId) -
-		len(msg.MessageId) - len(msg.Type) - len(msg.AppId)
+	room := 131072 - headerFrameSize(&msg)
 	events[0].Headers = []byte(`{"a":"` + strings.Repeat("x", room) + `"}`)
 	b.want(b.publish(events...), "1 acked")
 	events[0].Headers = []byte(`{"a":"` + strings.Repeat("x", room+1) + `"}`)

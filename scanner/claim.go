@@ -14,7 +14,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// Limit is the maximum size of a claim. Bytes limits the total size of payloads and headers, but a single event is claimed even if it is
+// Limit is the maximum size of a claim. Bytes limits the total size of the events (Event.Size), but a single event is claimed even if it is
 // larger.
 type Limit struct {
 	Events int

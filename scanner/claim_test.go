@@ -1,9 +1,7 @@
 package scanner
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -231,42 +229,27 @@ func TestSequenceThatBeginsBelowItsEventsIsNoticed(t *testing.T) {
 	}
 }
 
-// The payload arrives unchanged, whatever type the column has. Only jsonb normalizes the text.
+// The payload arrives unchanged from both columns.
 func TestClaimedColumnsWithEachTypeOfPayload(t *testing.T) {
 	t.Parallel()
 	const given = `{"b": 1e2,  "a":"é", "b": 2}`
 	for _, test := range []struct{ column, contentType string }{
-		{"json", "application/json"},
-		{"jsonb", "application/json"},
-		{"text", "text/plain; charset=utf-8"},
-		{"bytea", "application/octet-stream"},
+		{"payload", "application/json"},
+		{"payload_bytes", "application/octet-stream"},
 	} {
 		t.Run(test.column, func(t *testing.T) {
 			t.Parallel()
 			table := newTable(t)
-			using := "payload::text::" + test.column
-			if test.column == "bytea" {
-				using = "convert_to(payload::text, 'UTF8')"
-			}
-			table.exec("alter table outbox.events alter payload type " + test.column + " using " + using)
 			s := table.scanner(defaults())
-			value := "'" + given + "'"
-			if test.column == "bytea" {
-				value = "convert_to(" + value + ", 'UTF8')"
-			}
-			table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, content_type, headers, routing_key, exchange)
-				values ('order', '17', 'order.placed', ` + value + `, null, null, null, null),
-				('order', '17', 'order.placed', ` + value + `, 'x/y', '{"traceparent": "00-1"}', 'key', '')`)
+			table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, `+test.column+`, content_type, headers, routing_key, exchange)
+				values ('order', '17', 'order.placed', $1, null, null, null, null),
+				('order', '17', 'order.placed', $1, 'x/y', '{"traceparent": "00-1"}', 'key', '')`, []byte(given))
 			claim, _ := table.claimNew(s, plenty)
 			if len(claim.Events) != 2 {
 				t.Fatalf("claimed %d", len(claim.Events))
 			}
 			bare, full := claim.Events[0], claim.Events[1]
-			same := string(bare.Payload) == given
-			if test.column == "jsonb" {
-				same = json.Valid(bare.Payload) && bytes.Contains(bare.Payload, []byte(`"b": 2`))
-			}
-			if !same {
+			if string(bare.Payload) != given {
 				t.Errorf("payload %s", bare.Payload)
 			}
 			if bare.ContentType != test.contentType || bare.Headers != nil || bare.RoutingKey != nil || bare.Exchange != nil {

@@ -63,7 +63,7 @@ func (s *Scanner) claimByID(ctx context.Context, limit Limit, events []refusedEv
 		s.refused.remove(ids...)
 		limit.Events -= len(part.Events)
 		for i := range part.Events {
-			limit.Bytes -= int64(len(part.Events[i].Payload) + len(part.Events[i].Headers))
+			limit.Bytes -= int64(part.Events[i].Size())
 		}
 		claim.Events, claim.HeldKeys = append(claim.Events, part.Events...), append(claim.HeldKeys, part.HeldKeys...)
 		return nil

@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -84,14 +83,15 @@ func readEvents(rows pgx.Rows) (events []event.Event, err error) {
 	var createdAt pgtype.Timestamptz // not a time.Time, because the column may contain infinity
 	var age float64
 	var contentType pgtype.Text
+	var payload, payloadBytes []byte
 	targets := columns{
 		"id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age,
 		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "nacked": &e.Nacked, "was_held": &e.Held, "ordering_key": &e.OrderingKey,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
-		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &e.Payload,
-		"waited_for": &e.WaitedFor,
+		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &payload,
+		"payload_bytes": &payloadBytes, "properties": &e.Properties, "mandatory": &e.Mandatory, "waited_for": &e.WaitedFor,
 	}.targets(rows)
-	blank := event.Event{ClaimedAt: time.Now(), ContentType: defaultContentType(rows)}
+	blank := event.Event{ClaimedAt: time.Now()}
 	for more := true; more; more = rows.Next() {
 		e = blank
 		if err := rows.Scan(targets...); err != nil {
@@ -100,6 +100,7 @@ func readEvents(rows pgx.Rows) (events []event.Event, err error) {
 		if createdAt.InfinityModifier == pgtype.Finite {
 			e.CreatedAt, e.LagAtClaim = createdAt.Time, event.ToDuration(age)
 		}
+		setPayload(&e, payload, payloadBytes)
 		if contentType.Valid {
 			e.ContentType = contentType.String
 		}
@@ -111,15 +112,15 @@ func readEvents(rows pgx.Rows) (events []event.Event, err error) {
 
 func bySequence(a, b event.Event) int { return cmp.Compare(a.Sequence, b.Sequence) }
 
-// defaultContentType returns the content type of events that do not name one. It depends on the type of the payload column.
-func defaultContentType(rows pgx.Rows) string {
-	fields := rows.FieldDescriptions()
-	switch fields[slices.IndexFunc(fields, func(f pgconn.FieldDescription) bool { return f.Name == "payload" })].DataTypeOID {
-	case pgtype.JSONOID, pgtype.JSONBOID:
-		return "application/json"
-	case pgtype.TextOID, pgtype.VarcharOID:
-		return "text/plain; charset=utf-8"
+// setPayload sets the event's payload and its default content type from the two columns, which are nil for NULL. For the column that they
+// do not use, some ORMs send JSON's null or no bytes instead of NULL. sql/statement/show_event.sql chooses the column in the same way.
+func setPayload(e *event.Event, payload, payloadBytes []byte) {
+	switch {
+	case payloadBytes != nil && (payload == nil || string(payload) == "null"):
+		e.Payload, e.ContentType = payloadBytes, "application/octet-stream"
+	case payload != nil && len(payloadBytes) == 0:
+		e.Payload, e.ContentType = payload, "application/json"
 	default:
-		return "application/octet-stream"
+		e.AmbiguousPayload = true
 	}
 }

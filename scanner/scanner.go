@@ -27,7 +27,7 @@ type Options struct {
 	Instance          string        // this relay's name in its reports and in the timelines of events
 	Lease             time.Duration // how long a claim is valid if it is not renewed
 	MaxAttempts       int           // maximum number of attempts to publish an event before it becomes DEAD
-	MaxEventBytes     int           // payload and headers of larger events are not read (event.Event.Oversize)
+	MaxEventBytes     int           // the contents of larger events are not read (event.Event.Oversize)
 	Retention         time.Duration // how long PUBLISHED events are kept; if 0, they are deleted at once
 	ContinueAfterDead bool          // whether events are published although an earlier one with the same ordering key is DEAD
 	BehindPooler      bool          // whether a pooler in transaction mode is between relay and server; pgbouncer is detected automatically

@@ -18,7 +18,8 @@ end $$;
 -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
 -- producers. They can't read events.
 grant usage on schema outbox to outbox_writer;
-grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk)
+grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
+              payload_bytes, properties, mandatory)
   on outbox.events to outbox_writer;
 grant execute on function outbox.uuid_v7, outbox.enqueue to outbox_writer;
 
@@ -38,7 +39,8 @@ grant execute on function outbox.extend_timeline, outbox.search_start, outbox.ne
 grant usage on schema outbox to outbox_operator;
 grant select on outbox.events to outbox_operator;
 grant select on sequence outbox.events_sequence_seq to outbox_operator;
-grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk)
+grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
+              payload_bytes, properties, mandatory)
   on outbox.events to outbox_operator;
 grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks, outbox.pauses to outbox_operator;
 grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume, outbox.search_start, outbox.next_of_key

@@ -142,7 +142,7 @@ func TestTableRefusesWhatCanNotBeSent(t *testing.T) {
 		{"content_type", longest, true},
 		{"headers", `[]`, false},
 		{"headers", `"text"`, false},
-		{"headers", `null`, false},
+		{"headers", `null`, true},
 		{"headers", `{"a": [1, {"b": null}]}`, true},
 		{"status", "SENT", false},
 		{"payload", nil, false},

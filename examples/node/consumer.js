@@ -87,7 +87,7 @@ async function giveUp (channel, message) {
   const listen = (copy) => { returned ||= copy.properties.messageId === message.properties.messageId }
   channel.on('return', listen)
   try {
-    channel.publish(dead, '', message.content, { ...message.properties, persistent: true, mandatory: true })
+    channel.publish(dead, '', message.content, { ...message.properties, expiration: undefined, persistent: true, mandatory: true })
     await channel.waitForConfirms()
   } finally {
     channel.off('return', listen)

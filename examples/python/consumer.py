@@ -53,6 +53,7 @@ def consume(db, connection):
 
     for method, properties, body in channel.consume(CONSUMER):
         event = (CONSUMER, properties.message_id)
+        properties.expiration = None  # a dead letter must not expire
         if not is_uuid(properties.message_id):  # the relay did not send this message
             channel.basic_publish(DEAD, "", body, properties, mandatory=True)
             channel.basic_ack(method.delivery_tag)

@@ -198,7 +198,7 @@ func TestGivenUpAtOnce(t *testing.T) {
 		return fmt.Errorf("%w: no such currency", inbox.ErrPoison)
 	}
 	env.consume(o)
-	sequence := amqp.Table{"x-outbox-sequence": int64(1)}
+	sequence := amqp.Table{"x-outbox-sequence": "1"}
 	for want, publish := range map[string]func(){
 		"no such currency":        func() { env.publish(uuid.NewString(), "{}", sequence) },
 		`message_id "17"`:         func() { env.publish("17", "{}", sequence) },
@@ -262,15 +262,15 @@ func TestLatestOnlyDropsWhatIsOlder(t *testing.T) {
 	o.LatestOnly = true
 	o.Workers, o.Prefetch = 1, 1
 	env.consume(o)
-	send := func(aggregate string, sequence any) {
+	send := func(aggregate string, sequence int64) {
 		env.publish(uuid.NewString(), fmt.Sprintf("%s%d", aggregate, sequence), amqp.Table{
-			"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": aggregate, "x-outbox-sequence": sequence,
+			"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": aggregate, "x-outbox-sequence": fmt.Sprint(sequence),
 		})
 	}
 	for _, sequence := range []int64{2, 5, 4, 9, 3, 10} {
 		send("a", sequence)
 	}
-	send("b", int32(1)) // some clients encode the header in this type when they republish a message
+	send("b", 1)
 	env.await(5, inbox.Handled)
 	env.await(2, inbox.Outdated)
 	if env.count("select count(*) from effects where body in ('a2', 'a5', 'a9', 'a10', 'b1')") != 5 ||

@@ -229,7 +229,7 @@ func TestHeadersThatFitIntoNoColumnArePoison(t *testing.T) {
 		long[i] = byte(' ' + rand.N(90))
 	}
 	for _, aggregate := range []string{"a\x00", "\xff", string(long)} {
-		env.publish(uuid.NewString(), "{}", amqp.Table{"x-outbox-aggregate-id": aggregate, "x-outbox-sequence": int64(1)})
+		env.publish(uuid.NewString(), "{}", amqp.Table{"x-outbox-aggregate-id": aggregate, "x-outbox-sequence": "1"})
 		<-dead
 	}
 }

@@ -92,11 +92,11 @@ func TestEveryFieldArrives(t *testing.T) {
 		full := outbox.Event{
 			ID: id, AggregateType: "order", AggregateID: "17", EventType: "order.placed", Payload: []byte(`{"b":1,  "b":2}`),
 			ContentType: "x/y", Headers: map[string]any{"a": 1, "b": []string{"c"}}, RoutingKey: "key", Exchange: new(""),
-			Delay: 90 * time.Minute, OrderingKey: "customer/7", Bulk: true,
+			Delay: 90 * time.Minute, OrderingKey: "customer/7", Bulk: true, Properties: outbox.Properties{Priority: 5}, Mandatory: new(false),
 		}
 		at := time.Now().Add(time.Hour).Truncate(time.Microsecond)
 		later := newEvent("18")
-		later.AvailableAt, later.Ordered = at, true
+		later.AvailableAt, later.Ordered, later.Payload, later.PayloadBytes = at, true, nil, []byte{0}
 		for i, field := range reflect.VisibleFields(reflect.TypeFor[outbox.Event]()) {
 			if reflect.ValueOf(full).Field(i).IsZero() && reflect.ValueOf(later).Field(i).IsZero() {
 				t.Errorf("this test does not set the field %s", field.Name)
@@ -106,9 +106,10 @@ func TestEveryFieldArrives(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		const row = "select concat_ws('|', aggregate_type, aggregate_id, event_type, payload, headers, coalesce(routing_key, 'null'), " +
-			"coalesce(exchange, 'null'), coalesce(content_type, 'null'), status, available_at - created_at, coalesce(ordering_key, 'null'), bulk) from "
+			"coalesce(exchange, 'null'), coalesce(content_type, 'null'), status, available_at - created_at, coalesce(ordering_key, 'null'), bulk, " +
+			"properties, mandatory, payload_bytes) from "
 		got := queryOne[string](t, pool, row+table+" where id = $1", id)
-		if got != `order|17|order.placed|{"b":1,  "b":2}|{"a": 1, "b": ["c"]}|key||x/y|PENDING|01:30:00|customer/7|t` {
+		if got != `order|17|order.placed|{"b":1,  "b":2}|{"a": 1, "b": ["c"]}|key||x/y|PENDING|01:30:00|customer/7|t|{"priority": 5}|f` {
 			t.Errorf("%s: %s", name, got)
 		}
 		got = queryOne[string](t, pool, row+table+" where aggregate_id = '19' order by sequence desc limit 1")
@@ -160,7 +161,7 @@ func TestManyEventsKeepTheirOrderAndHaveIDsInOrder(t *testing.T) {
 	}
 }
 
-// The payload arrives for each type of the column, and with each mode of the driver.
+// The payload arrives in both columns, with each mode of the driver.
 func TestPayloadTypes(t *testing.T) {
 	t.Parallel()
 	object := []byte(`{"text": "a \"b\" \\ \n é"}`)
@@ -169,25 +170,17 @@ func TestPayloadTypes(t *testing.T) {
 		for _, test := range []struct {
 			column, as string
 			payload    []byte
-			plainOnly  bool // does not work in modes that do not ask for parameter types
 		}{
-			{"json", "convert_to(payload::text, 'UTF8')", object, false},
-			{"jsonb", "convert_to(payload::text, 'UTF8')", object, false},
-			{"text", "convert_to(payload, 'UTF8')", object, false},
-			{"bytea", "payload", []byte{0, 255, '\\', '\''}, false},
-			{"text", "convert_to(payload, 'UTF8')", []byte(`a \ ' é`), true},
-			{"bytea", "payload", object, true},
+			{"payload", "convert_to(payload::text, 'UTF8')", object},
+			{"payload_bytes", "payload_bytes", object},
+			{"payload_bytes", "payload_bytes", []byte{0, 255, '\\', '\''}},
+			{"payload_bytes", "payload_bytes", []byte{}},
 		} {
-			if test.plainOnly && !strings.HasPrefix(mode, "cache") {
-				continue
-			}
-			if _, err := pool.Exec(t.Context(), "truncate outbox.events; alter table outbox.events drop payload, add payload "+test.column); err != nil {
-				t.Fatal(err)
-			}
-			pool.Reset() // because prepared statements use the old type
 			for name, enqueue := range enqueueFuncs {
 				e := newEvent("1")
-				e.Payload = test.payload
+				if e.Payload = test.payload; test.column == "payload_bytes" {
+					e.Payload, e.PayloadBytes = nil, test.payload
+				}
 				if err := enqueue(t.Context(), "commit", e); err != nil {
 					t.Errorf("%s, %s, %q into %s: %v", mode, name, test.payload, test.column, err)
 					continue
@@ -257,12 +250,19 @@ func TestErrorsNameTheField(t *testing.T) {
 		"AggregateID must be UTF-8":                      func(e *outbox.Event) { e.AggregateID = "a\x00" },
 		"EventType must be UTF-8":                        func(e *outbox.Event) { e.EventType = "a\xff" },
 		"Payload must not be nil":                        func(e *outbox.Event) { e.Payload = nil },
-		"invalid input syntax for type json":             func(e *outbox.Event) { e.Payload = []byte("{") },
+		"Payload is not JSON":                            func(e *outbox.Event) { e.Payload = []byte("{") },
 		"Headers must not contain \"x-outbox-attempt\"":  func(e *outbox.Event) { e.Headers = map[string]any{"x-outbox-attempt": 1} },
 		"a name in Headers has 256 bytes":                func(e *outbox.Event) { e.Headers = map[string]any{long: 1} },
 		"the header CC must be a list":                   func(e *outbox.Event) { e.Headers = map[string]any{"CC": "all"} },
 		"the header BCC must be a list":                  func(e *outbox.Event) { e.Headers = map[string]any{"BCC": []string(nil)} },
 		"Headers can't be encoded as JSON":               func(e *outbox.Event) { e.Headers = map[string]any{"a": make(chan int)} },
+		"Payload and PayloadBytes must not both be set":  func(e *outbox.Event) { e.PayloadBytes = []byte{} },
+		"Properties.Expiration must be a whole number":   func(e *outbox.Event) { e.Properties.Expiration = "60s" },
+		"from 0 to ten years":                            func(e *outbox.Event) { e.Properties.Expiration = "315360000001" },
+		"Properties.ReplyTo must name a real queue":      func(e *outbox.Event) { e.Properties.ReplyTo = "amq.rabbitmq.reply-to" },
+		"Properties.AppID must have at most 255 bytes":   func(e *outbox.Event) { e.Properties.AppID = long },
+		"Properties.Type must be UTF-8":                  func(e *outbox.Event) { e.Properties.Type = "\x00" },
+		"Properties.Timestamp must be in the years":      func(e *outbox.Event) { e.Properties.Timestamp = time.Unix(-1, 0) },
 		"Delay must not be negative":                     func(e *outbox.Event) { e.Delay = -1 },
 		"Delay and AvailableAt must not both be set":     func(e *outbox.Event) { e.Delay, e.AvailableAt = 1, time.Now() },
 		"an event with this ID is already in the outbox": func(e *outbox.Event) { e.ID = taken },

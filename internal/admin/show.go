@@ -19,8 +19,10 @@ type Detail struct {
 	Event
 	Exchange       *string         `json:"exchange"`     // null if the event goes to the exchange in the relay's settings
 	RoutingKey     *string         `json:"routing_key"`  // null if the relay derives it from the template in its settings
-	ContentType    *string         `json:"content_type"` // null if the relay derives it from the type of the payload column
+	ContentType    *string         `json:"content_type"` // null if the relay derives it from the type of the payload
 	Headers        json.RawMessage `json:"headers"`
+	Properties     json.RawMessage `json:"properties"`
+	Mandatory      *bool           `json:"mandatory"` // whether the event needs a queue; null if the relay's settings decide
 	Payload        Payload         `json:"payload"`
 	ClaimID        *string         `json:"claim_id"`              // id of the current claim, or of the claim that published the event
 	ClaimExpiresAt *time.Time      `json:"claim_expires_at"`      // when the lease of a PUBLISHING event ends
@@ -93,13 +95,11 @@ func (e *TimelineEntry) Describe() string {
 	return what
 }
 
-// Payload is the body of the message. It is in one of the fields JSON, Text and Bytes, depending on the type of the column. If it is too
-// large, all three are empty, and Size is the size of its text.
+// Payload is the body of the message. It is in JSON or in Bytes. If it is too large, both are empty.
 type Payload struct {
-	Type  string          `json:"type"` // the type of the column, such as jsonb
+	Type  string          `json:"type"` // json for the column payload, bytea for payload_bytes
 	Size  int             `json:"size"` // bytes
 	JSON  json.RawMessage `json:"json,omitempty"`
-	Text  string          `json:"text,omitempty"`
 	Bytes []byte          `json:"base64,omitempty"`
 }
 
@@ -113,13 +113,14 @@ func (e *NotFoundError) Error() string {
 // MaxServedPayload is the maxPayloadSize with which the relay's operations page and API call Show, because the relay's memory is limited.
 const MaxServedPayload = 4 << 20
 
-// Show returns one event. If the text of its payload has more than maxPayloadSize bytes, only the payload's type and size are returned. Show
+// Show returns one event. If its payload has more than maxPayloadSize bytes, only the payload's type and size are returned. Show
 // returns a *NotFoundError if the event does not exist.
 func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (*Detail, error) {
 	type eventRow struct {
 		Detail
 		PayloadType  string
 		PayloadSize  int
+		PayloadJSON  []byte
 		PayloadBytes []byte
 	}
 	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize}
@@ -131,14 +132,9 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 		return nil, fmt.Errorf("reading event %s: %w", id, o.explain(err))
 	}
 	d := row.Detail
-	d.Payload = Payload{Type: row.PayloadType, Size: row.PayloadSize}
+	d.Payload = Payload{Type: row.PayloadType, Size: row.PayloadSize, JSON: row.PayloadJSON, Bytes: row.PayloadBytes}
 	if len(d.Timeline) > 0 {
 		d.DroppedEntries = d.Timeline[0].Number - 1
-	}
-	if row.PayloadBytes != nil {
-		d.Payload.set(row.PayloadBytes)
-	} else if d.Payload.Type == "bytea" {
-		d.Payload.Size = d.Payload.Size/2 - 1 // the text is \x and two digits for each byte
 	}
 	if err := d.readWaits(ctx, o); err != nil {
 		return nil, err
@@ -157,17 +153,15 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	return &d, nil
 }
 
-// set stores the payload in the field for its type.
-func (p *Payload) set(bytes []byte) {
-	p.Size = len(bytes)
-	switch p.Type {
-	case "json", "jsonb":
-		p.JSON = bytes
-	case "bytea":
-		p.Bytes = bytes
-	default:
-		p.Text = string(bytes)
+// DescribeMandatory explains the column mandatory, or returns "" if it is null.
+func (d *Detail) DescribeMandatory() string {
+	switch {
+	case d.Mandatory == nil:
+		return ""
+	case *d.Mandatory:
+		return "yes: it needs a queue, even with --unroutable=accept"
 	}
+	return "no: it counts as PUBLISHED even if no queue is bound"
 }
 
 // plainName matches names that are safe in a shell command, because operators copy the commands that describeNextStep returns.

@@ -47,18 +47,20 @@ func TestPayloadsOfOtherTypes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.event("PENDING", "payload", `'"x"'`)
-	for _, test := range []struct{ column, using, want string }{
-		{"jsonb", "payload::jsonb", `{"type":"jsonb","size":3,"json":"x"}`},
-		{"text", `payload #>> '{}'`, `{"type":"text","size":1,"text":"x"}`},
-		{"bytea", "payload::bytea", `{"type":"bytea","size":1,"base64":"eA=="}`},
+	for _, test := range []struct{ values, want string }{
+		{`'"x"', ''`, `{"type":"json","size":3,"json":"x"}`},
+		{`null, 'x'`, `{"type":"bytea","size":1,"base64":"eA=="}`},
+		{`'null', 'x'`, `{"type":"bytea","size":1,"base64":"eA=="}`},
+		{`null, 'large'`, `{"type":"bytea","size":5}`},
+		{`null, null`, `{"type":"json","size":0}`},
 	} {
-		b.exec("alter table events alter payload type " + test.column + " using " + test.using)
-		d, err := b.Show(t.Context(), id, MaxServedPayload)
+		b.exec("update events set (payload, payload_bytes) = (" + test.values + ")")
+		d, err := b.Show(t.Context(), id, 4)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, err := json.Marshal(d.Payload); err != nil || string(got) != test.want {
-			t.Errorf("%s: %s, %v; want %s", test.column, got, err, test.want)
+			t.Errorf("%s: %s, %v; want %s", test.values, got, err, test.want)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -15,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 )
 
@@ -24,6 +27,9 @@ type EnqueueCommand struct {
 	AggregateID   string            `name:"aggregate-id" required:"" placeholder:"ID" help:"Id of the aggregate, such as the order's number."`
 	EventType     string            `name:"event-type" required:"" placeholder:"TYPE" help:"Type of the event, such as order.created."`
 	Payload       *string           `name:"payload" placeholder:"JSON" help:"Body of the message; if not given, read from standard input."`
+	PayloadBytes  bool              `name:"payload-bytes" help:"Accept a body that is not JSON, and send it byte for byte."`
+	Property      map[string]string `name:"property" mapsep:"none" placeholder:"NAME=VALUE" help:"A property of the message: priority, expiration (in milliseconds), reply_to, correlation_id, content_encoding, type, app_id or timestamp; may be repeated."`
+	Mandatory     *bool             `name:"mandatory" help:"Whether the event needs a queue. With --mandatory=false it is published even if none is bound. If not given, the relay's --unroutable decides."`
 	Header        map[string]string `name:"header" mapsep:"none" placeholder:"KEY=VALUE" help:"A header of the message; may be repeated."`
 	OrderingKey   *string           `name:"ordering-key" placeholder:"KEY" help:"Publish the event after all earlier ones with the same key; if not given, it waits for none."`
 	RoutingKey    *string           `name:"routing-key" placeholder:"KEY" help:"Routing key of the message; if not given, the relay makes it from its --routing-key."`
@@ -31,7 +37,7 @@ type EnqueueCommand struct {
 	Delay         time.Duration     `name:"delay" placeholder:"DURATION" help:"Publish the event only after this time, such as 10m."`
 	Bulk          bool              `name:"bulk" help:"Let the event give way to others, as the events of a backfill should."`
 	ID            string            `name:"id" placeholder:"UUID" help:"Id of the event; if not given, a new UUID."`
-	ContentType   *string           `name:"content-type" placeholder:"TYPE" help:"Content type of the message; if not given, it depends on the type of the payload column."`
+	ContentType   *string           `name:"content-type" placeholder:"TYPE" help:"Content type of the message; if not given, application/json, or application/octet-stream with --payload-bytes."`
 	Output
 
 	config.File     `group:"General:"`
@@ -67,8 +73,13 @@ func (c *EnqueueCommand) AfterApply(l *config.Loader) error {
 	if _, err := uuid.Parse(c.ID); c.ID != "" && err != nil {
 		l.AddProblem("id", c.ID, "must be a UUID")
 	}
-	if c.Payload != nil && !json.Valid([]byte(*c.Payload)) {
-		l.AddProblem("payload", *c.Payload, "is not JSON")
+	for _, name := range slices.Sorted(maps.Keys(c.Property)) {
+		if err := new(event.Properties).Set(name, c.Property[name]); err != nil {
+			l.AddProblem("property", name+"="+c.Property[name], err.Error())
+		}
+	}
+	if c.Payload != nil && !c.PayloadBytes && !json.Valid([]byte(*c.Payload)) {
+		l.AddProblem("payload", *c.Payload, "is not JSON; for other formats add --payload-bytes")
 	}
 	return nil
 }
@@ -80,10 +91,13 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 		if err != nil {
 			return fmt.Errorf("reading the payload from standard input: %w", err)
 		}
-		if !json.Valid(text) {
-			return errors.New("the payload on standard input is not JSON")
+		if !c.PayloadBytes && !json.Valid(text) {
+			return errors.New("the payload on standard input is not JSON; for other formats add --payload-bytes")
 		}
-		payload := strings.TrimSpace(string(text)) // because echo adds a newline
+		payload := string(text)
+		if !c.PayloadBytes {
+			payload = strings.TrimSpace(payload) // because echo adds a newline
+		}
 		c.Payload = &payload
 	}
 	conn, err := connectToOutbox(ctx, &c.Database)
@@ -104,13 +118,11 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 
 // enqueue calls the SQL function enqueue, and returns the id of the event.
 func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string, err error) {
-	var headers, eventID any // nil becomes NULL in SQL
-	if len(c.Header) > 0 {
-		text, err := json.Marshal(c.Header)
-		if err != nil {
-			return "", err
-		}
-		headers = string(text)
+	var payload, payloadBytes, eventID any // nil becomes NULL in SQL
+	if c.PayloadBytes {
+		payloadBytes = []byte(*c.Payload)
+	} else {
+		payload = *c.Payload
 	}
 	if c.ID != "" {
 		eventID = c.ID
@@ -119,13 +131,24 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string
 		aggregate_type => @aggregate_type::text, aggregate_id => @aggregate_id::text, event_type => @event_type::text,
 		payload => @payload::text::json, headers => @headers::jsonb, routing_key => @routing_key::text,
 		exchange => @exchange::text, id => @id::uuid, content_type => @content_type::text, ordering_key => @ordering_key::text,
+		payload_bytes => @payload_bytes::bytea, properties => @properties::jsonb, mandatory => @mandatory::boolean,
 		bulk => @bulk::boolean, available_at => case when @delay::float8 > 0 then now() + make_interval(secs => @delay::float8) end)::text`,
 		pgx.NamedArgs{
 			"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
-			"payload": *c.Payload, "headers": headers, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
+			"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),
+			"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
 			"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
 		}).Scan(&id)
 	return id, err
+}
+
+// encodeObject returns members as a JSON object, or nil if there are none.
+func encodeObject(members map[string]string) *string {
+	if len(members) == 0 {
+		return nil
+	}
+	text, _ := json.Marshal(members) // can't fail for strings
+	return new(string(text))
 }
 
 // readLine reads a line from r, or returns an error when ctx is done.

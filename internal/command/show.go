@@ -82,6 +82,9 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	}
 	printLine("exchange", formatOptional(d.Exchange, "the relay's (--exchange)", "AMQP's default exchange"))
 	printLine("routing key", formatOptional(d.RoutingKey, "from the relay's template (--routing-key)", "empty"))
+	if d.Mandatory != nil {
+		printLine("mandatory", d.DescribeMandatory())
+	}
 	attempts := fmt.Sprint(d.Attempts)
 	if d.LeaseExpiries > 0 {
 		attempts += fmt.Sprintf(", %d of them by a relay that died or was stopped", d.LeaseExpiries)
@@ -119,6 +122,9 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 		return err
 	}
 	printTimeline(w, d)
+	if len(d.Properties) > 0 {
+		fmt.Fprintf(w, "\nproperties\n%s\n", indentJSON(d.Properties))
+	}
 	if len(d.Headers) > 0 {
 		fmt.Fprintf(w, "\nheaders\n%s\n", indentJSON(d.Headers))
 	}
@@ -171,7 +177,7 @@ func printTimeline(w io.Writer, d *admin.Detail) {
 	}
 }
 
-// printPayload prints the payload as indented JSON, as a hex dump, or as text, depending on the type of the column.
+// printPayload prints the payload as indented JSON or as a hex dump.
 func printPayload(w io.Writer, d *admin.Detail) error {
 	p := &d.Payload
 	contentType := ""
@@ -179,17 +185,11 @@ func printPayload(w io.Writer, d *admin.Detail) error {
 		contentType = ", " + replaceControls(*d.ContentType)
 	}
 	fmt.Fprintf(w, "\npayload (%s, %d bytes%s)\n", p.Type, p.Size, contentType)
-	var err error
-	switch {
-	case p.JSON != nil:
-		_, err = fmt.Fprintln(w, indentJSON(p.JSON))
-	case p.Bytes != nil:
-		_, err = fmt.Fprint(w, hex.Dump(p.Bytes))
-	default:
-		for line := range strings.Lines(p.Text) {
-			fmt.Fprintf(w, "  %s\n", replaceControls(strings.TrimRight(line, "\r\n")))
-		}
+	text := hex.Dump(p.Bytes)
+	if p.JSON != nil {
+		text = indentJSON(p.JSON) + "\n"
 	}
+	_, err := fmt.Fprint(w, text)
 	return err
 }
 

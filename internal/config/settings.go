@@ -51,7 +51,7 @@ type Broker struct {
 	Exchange     string   `name:"exchange" env:"OUTBOX_EXCHANGE" default:"outbox" placeholder:"NAME" help:"Exchange to which the relay publishes events, unless an event names another one."`
 	ExchangeType string   `name:"exchange-type" env:"OUTBOX_EXCHANGE_TYPE" default:"topic" placeholder:"TYPE" help:"Type of the exchange: direct, topic, fanout, headers, or x-... of a plugin. The relay creates the exchange if it is missing, unless the type is empty."`
 	RoutingKey   string   `name:"routing-key" env:"OUTBOX_ROUTING_KEY" default:"{{.EventType}}" placeholder:"TEMPLATE" help:"Go template for the routing key, unless an event has its own. An event has the fields EventType, AggregateType, AggregateID, ID and Sequence."`
-	Unroutable   string   `name:"unroutable" env:"OUTBOX_UNROUTABLE" default:"retry" placeholder:"POLICY" help:"What to do with an event if no queue is bound for it: retry, dead (do not retry), or accept (mark it as PUBLISHED)."`
+	Unroutable   string   `name:"unroutable" env:"OUTBOX_UNROUTABLE" default:"retry" placeholder:"POLICY" help:"What to do with an event if no queue is bound for it: retry, dead (do not retry), or accept (mark it as PUBLISHED). The column mandatory of an event takes precedence."`
 
 	DelayedExchanges []string `name:"delayed-exchanges" env:"OUTBOX_DELAYED_EXCHANGES" type:"names" placeholder:"NAME,..." help:"Exchanges of the type x-delayed-message, separated by commas. An event with the header x-delay is PUBLISHED although such an exchange returns it."`
 }
@@ -63,7 +63,7 @@ type Relay struct {
 	Wake            string        `name:"wake" env:"OUTBOX_WAKE" default:"notify" placeholder:"HOW" help:"How the relay learns of new events. notify: PostgreSQL notifies it; none: only regular scans of the table find them."`
 	ScanInterval    time.Duration `name:"scan-interval" env:"OUTBOX_SCAN_INTERVAL" default:"5s" placeholder:"DURATION" help:"Time between two scans of the table, which find events whose notification was lost."`
 	BatchSize       int           `name:"batch-size" env:"OUTBOX_BATCH_SIZE" default:"500" placeholder:"EVENTS" help:"Maximum number of events that the relay takes from the table at once, 1 to 10000."`
-	MaxEventBytes   int           `name:"max-event-bytes" env:"OUTBOX_MAX_EVENT_BYTES" default:"16777216" placeholder:"BYTES" help:"Maximum size of the payload and headers of an event. A larger event becomes DEAD without being read. If you raise it, give the relay more memory."`
+	MaxEventBytes   int           `name:"max-event-bytes" env:"OUTBOX_MAX_EVENT_BYTES" default:"16777216" placeholder:"BYTES" help:"Maximum size of the payload, headers and properties of an event. A larger event becomes DEAD without being read. If you raise it, give the relay more memory."`
 	Lease           time.Duration `name:"lease" env:"OUTBOX_LEASE" default:"1m" placeholder:"DURATION" help:"Time after which another relay may take over the events of a relay that hung. Must be longer than --confirm-timeout."`
 	MaxAttempts     int           `name:"max-attempts" env:"OUTBOX_MAX_ATTEMPTS" default:"20" placeholder:"N" help:"Number of failed attempts after which an event is DEAD, so that the relay does not try it again."`
 	AfterDead       string        `name:"after-dead" env:"OUTBOX_AFTER_DEAD" default:"wait" placeholder:"HOW" help:"What happens to later events with the same ordering key when an event is DEAD. wait: they wait until somebody redelivers or discards it; continue: they are sent."`

@@ -56,7 +56,7 @@ func (p Policy) mark(claimID uuid.UUID, e *event.Event, o event.Outcome) event.M
 		s.Status = event.Dead
 	case event.Returned:
 		switch {
-		case p.Unroutable == AcceptUnroutable && e.Queue == nil: // an event that an operator has redelivered to one queue must arrive there
+		case !e.NeedsQueue(p.Unroutable != AcceptUnroutable):
 			s.Status = event.Published
 		case p.Unroutable == DeadUnroutable:
 			s.Status = event.Dead

@@ -161,10 +161,10 @@ func (w *window) recordRenewal(batches []*batch, at time.Time) {
 	}
 }
 
-// size returns the size of all payloads and headers in the batch, in bytes.
+// size returns the size of all payloads, headers and properties in the batch, in bytes.
 func (b *batch) size() (bytes int64) {
 	for i := range b.claim.Events {
-		bytes += int64(len(b.claim.Events[i].Payload) + len(b.claim.Events[i].Headers))
+		bytes += int64(b.claim.Events[i].Size())
 	}
 	return bytes
 }

@@ -114,6 +114,7 @@ func spanAttributes(a event.Attempt, exchange, routingKey string) []attribute.Ke
 	if routingKey != "" {
 		destination += ":" + routingKey
 	}
+	properties, _ := a.Event.MessageProperties() // an error is in the attempt's outcome
 	return []attribute.KeyValue{
 		semconv.MessagingSystemRabbitMQ,
 		semconv.MessagingOperationTypeSend,
@@ -121,7 +122,7 @@ func spanAttributes(a event.Attempt, exchange, routingKey string) []attribute.Ke
 		semconv.MessagingDestinationName(destination),
 		semconv.MessagingRabbitMQDestinationRoutingKey(routingKey),
 		semconv.MessagingMessageID(a.Event.ID.String()),
-		semconv.MessagingMessageConversationID(a.Event.AggregateID),
+		semconv.MessagingMessageConversationID(properties.CorrelationID),
 		semconv.MessagingMessageBodySize(len(a.Event.Payload)),
 		attribute.String("outbox.event_type", a.Event.Type),
 		attribute.String("outbox.aggregate_type", a.Event.AggregateType),

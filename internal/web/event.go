@@ -18,13 +18,14 @@ import (
 // eventData is the data of the event template.
 type eventData struct {
 	*admin.Detail
-	Steps        []step
-	PayloadText  string
-	IsPayloadCut bool // whether PayloadText is only the beginning of the payload
-	HeadersText  string
-	CanRedeliver bool // whether an event with this status can be redelivered
-	CanDiscard   bool // whether an event with this status can be discarded
-	MoreMayWait  bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
+	Steps          []step
+	PayloadText    string
+	IsPayloadCut   bool // whether PayloadText is only the beginning of the payload
+	HeadersText    string
+	PropertiesText string
+	CanRedeliver   bool // whether an event with this status can be redelivered
+	CanDiscard     bool // whether an event with this status can be discarded
+	MoreMayWait    bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
 }
 
 // step is an entry in the timeline that the view shows.
@@ -50,7 +51,8 @@ func (s *server) event(r *http.Request) (any, error) {
 		return nil, err
 	}
 	data := &eventData{
-		Detail: d, Steps: newSteps(d), HeadersText: indentJSON(d.Headers), MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
+		Detail: d, Steps: newSteps(d), HeadersText: indentJSON(d.Headers), PropertiesText: indentJSON(d.Properties),
+		MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
 		CanRedeliver: !d.IsHeld() && (slices.Contains([]event.Status{event.Published, event.Failed, event.Dead}, d.Status) ||
 			d.Status == event.Pending && d.AvailableAt == nil),
 		CanDiscard: slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
@@ -116,21 +118,17 @@ func newSteps(d *admin.Detail) []step {
 	return steps
 }
 
-// formatPayload returns the payload as indented JSON, as a hex dump, or as text, depending on the type of the column. If the payload is
-// larger than maxPayloadShown, it returns only the beginning, and isCut is true.
+// formatPayload returns the payload as indented JSON or as a hex dump. If the payload is larger than maxPayloadShown, it returns only the
+// beginning, and isCut is true.
 func formatPayload(p *admin.Payload) (text string, isCut bool) {
 	isCut = p.Size > maxPayloadShown
 	switch {
 	case p.JSON != nil && !isCut:
 		return indentJSON(p.JSON), false
 	case p.JSON != nil:
-		text = string(p.JSON)
-	case p.Bytes != nil:
-		return hex.Dump(p.Bytes[:min(len(p.Bytes), maxPayloadShown)]), isCut
-	default:
-		text = p.Text
+		return strings.ToValidUTF8(string(p.JSON[:min(len(p.JSON), maxPayloadShown)]), "�"), true
 	}
-	return strings.ToValidUTF8(text[:min(len(text), maxPayloadShown)], "�"), isCut
+	return hex.Dump(p.Bytes[:min(len(p.Bytes), maxPayloadShown)]), isCut
 }
 
 // indentJSON adds line breaks and indentation. It changes neither the numbers nor the order of the keys.

@@ -65,6 +65,10 @@ func TestEvent(t *testing.T) {
 		ordering_key = 'a key' where id = $1`, id)
 	b.get(id)
 	b.want(200, "published: RabbitMQ has confirmed it", "found by the scan", "3s until it was published", `events?ordering_key=a%20key`)
+
+	p.exec(`update outbox.events set payload = null, payload_bytes = '\x00ff41', properties = '{"priority": 5}', mandatory = false`)
+	b.get(id)
+	b.want(200, "bytea, 3 bytes", "00 ff 41", "&#34;priority&#34;: 5", "even if no queue is bound")
 }
 
 // TestHostileData inserts an event in which every text tries to break out of the page.
@@ -74,7 +78,8 @@ func TestHostileData(t *testing.T) {
 	const hostile = `"'></td><script>alert(1)</script><img src=x onerror=alert(2)> javascript:alert(3) {{.}}`
 	id := p.insert(1, "DEAD", hostile)[0]
 	p.exec(`update outbox.events set event_type = $2::text, aggregate_type = $2::text, aggregate_id = $2::text,
-		ordering_key = $2::text, routing_key = $2::text, exchange = $2::text, content_type = $2::text, payload = to_jsonb($2::text), headers = jsonb_build_object($2::text, $2::text) where id = $1`, id, hostile)
+		ordering_key = $2::text, routing_key = $2::text, exchange = $2::text, content_type = $2::text, payload = to_jsonb($2::text), headers = jsonb_build_object($2::text, $2::text),
+		properties = to_jsonb($2::text) where id = $1`, id, hostile)
 	b := p.open("", nil).signIn(operatorToken)
 	query := url.QueryEscape(hostile)
 	for _, link := range []string{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -114,7 +115,7 @@ func message(n int, body []byte) amqp.Publishing {
 	return amqp.Publishing{
 		Headers: amqp.Table{
 			"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": "order-42",
-			"x-outbox-sequence": int64(n), "x-outbox-attempt": int64(1),
+			"x-outbox-sequence": strconv.Itoa(n), "x-outbox-attempt": "1",
 		},
 		ContentType: "application/json", DeliveryMode: amqp.Persistent, CorrelationId: "order-42",
 		MessageId: fmt.Sprintf("0198c0de-0000-7000-8000-%012d", n), Timestamp: time.Now(), Type: "order.created",

@@ -154,13 +154,9 @@ func read(m *amqp.Delivery) (d delivery, err error) {
 	if d.number, err = strconv.Atoi(m.CorrelationId); err != nil {
 		return d, err
 	}
-	switch attempt := m.Headers["x-outbox-attempt"].(type) {
-	case int32:
-		d.attempt = int(attempt)
-	case int64:
-		d.attempt = int(attempt)
-	default:
-		return d, fmt.Errorf("its attempt is %v", attempt)
+	attempt, _ := m.Headers["x-outbox-attempt"].(string)
+	if d.attempt, err = strconv.Atoi(attempt); err != nil {
+		return d, fmt.Errorf("its attempt: %w", err)
 	}
 	var body struct {
 		Number int

@@ -1,6 +1,6 @@
 {{- /* The common part of the statements that claim events. Before it, a statement selects and locks rows as "candidates", with the columns
        of candidate_columns.sql, in the order in which it wants them. If they are all ordinary, this part claims them. Otherwise the function
-       triage decides. "claimed" contains the claimed events, without payload and headers if these are larger than @max_event_bytes.
+       triage decides. "claimed" contains the claimed events, without payload, headers and properties if these exceed @max_event_bytes.
        "checked" has one row with these columns:
          candidates            the number of candidates
          pauses                the paused event types as one text; null if there is no pause
@@ -21,8 +21,10 @@ triaged as materialized (
   where ctid = any ((select tids from triaged)::tid[])
   returning {{template "event_columns.sql"}},
             case waits_for when 'destination' then coalesce(waits_on, waited_on, '') else '' end as waited_for,
-            case when (select oversizes from triaged) ? id::text then null else headers end as headers,
-            case when (select oversizes from triaged) ? id::text then null else payload end as payload
+            case when headers is null or (select oversizes from triaged) ? id::text then null else headers end as headers,
+            case when properties is null or (select oversizes from triaged) ? id::text then null else properties end as properties,
+            case when payload is null or (select oversizes from triaged) ? id::text then null else payload end as payload,
+            case when payload_bytes is null or (select oversizes from triaged) ? id::text then null else payload_bytes end as payload_bytes
 ), checked as (
   select candidates, pauses, waiting, oversizes from triaged
   where (select count(*) from claimed) = cardinality(tids) or {{.schema}}.fail_unchanged()

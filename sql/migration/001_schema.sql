@@ -38,11 +38,12 @@ $$;
 create domain {{.schema}}.status as text constraint must_be_one_of_six
   check (value in ('PENDING', 'PUBLISHING', 'PUBLISHED', 'FAILED', 'DEAD', 'DISCARDED'));
 create domain {{.schema}}.event_type as varchar(255) constraint must_not_be_empty check (value <> ''); -- usually also the routing key
-create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object check (jsonb_typeof(value) = 'object');
+create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
+  check (jsonb_typeof(value) = any ('{object,null}')); -- some ORMs send JSON's null instead of SQL's
 
 -- The relay sends the columns of type varchar(255) as short strings of AMQP 0-9-1, which have at most 255 bytes. A text of 255 characters
 -- can have more bytes. The table does not check this, because six more domains would make a small transaction a tenth slower. The relay
--- checks it, and makes such an event DEAD.
+-- checks it, and makes such an event DEAD. The same holds for wrong properties, and for an event with both payload and payload_bytes.
 --
 -- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
 --   relay         it is new, and the next claim takes it
@@ -107,7 +108,10 @@ create table {{.schema}}.events (
   wake               text,
   last_error         text,
   timeline           jsonb,
-  payload            json        not null,
+  payload            json,
+  payload_bytes      bytea,
+  properties         jsonb,
+  mandatory          boolean,
   constraint events_pkey primary key (id)
 ) with (
   fillfactor = 80,                         -- leaves room for HOT claims of a few events at a time (docs/performance.md, "Disk")
@@ -121,6 +125,9 @@ create table {{.schema}}.events (
 comment on column {{.schema}}.events.attempts is 'number of attempts to publish the event, without those that ended because of an outage or a shutdown';
 comment on column {{.schema}}.events.rang is 'whether a relay slept when the event was inserted, and was notified';
 comment on column {{.schema}}.events.bulk is 'whether the event gives way to others, as those of a backfill should; null means false';
+comment on column {{.schema}}.events.payload_bytes is 'the body of the message if it is not JSON; instead of payload';
+comment on column {{.schema}}.events.properties is 'an object with any of the AMQP properties priority, expiration, reply_to, correlation_id, content_encoding, type, app_id and timestamp';
+comment on column {{.schema}}.events.mandatory is 'whether the event needs a queue to become PUBLISHED; null: yes, unless the relay has --unroutable=accept';
 comment on column {{.schema}}.events.nacked is 'whether a queue has rejected the event (basic.nack)';
 comment on column {{.schema}}.events.skipped is 'whether the event is DEAD, and later ones with its ordering_key go on without it (--after-dead=continue)';
 comment on column {{.schema}}.events.lease_expiries is 'number of claims that ended without an outcome, because the relay died or was stopped';
@@ -157,8 +164,14 @@ create index events_finished on {{.schema}}.events (finished_at, sequence) where
 --
 -- An event that is due within {{.clock_tolerance}} stays new, and keeps its place among the events of its ordering key, because a
 -- producer's "now" may be that far ahead of the database's.
+--
+-- The function also refuses an event without a payload, because a constraint or another trigger would cost all writers more.
 create function {{.schema}}.schedule() returns trigger language plpgsql as $$
 begin
+  if new.payload is null and new.payload_bytes is null then
+    raise exception 'an event needs payload or payload_bytes, but both are null'
+      using errcode = 'not_null_violation', schema = tg_table_schema, table = tg_table_name, column = 'payload';
+  end if;
   if new.waits_for operator(pg_catalog.<>) 'relay' then -- the row comes from a dump
     return new;
   elsif new.status operator(pg_catalog.=) 'DEAD' then -- it was copied from another outbox
@@ -185,7 +198,8 @@ begin
   return new;
 end $$;
 create trigger events_schedule before insert on {{.schema}}.events
-  for each row when (new.available_at > new.created_at or new.bulk or new.status <> 'PENDING') execute function {{.schema}}.schedule();
+  for each row when (new.available_at > new.created_at or new.bulk or new.status <> 'PENDING' or new.payload is null)
+  execute function {{.schema}}.schedule();
 
 -- Makes waits_for follow the status after an UPDATE by hand, because otherwise no relay would find the event. The statements of the relay
 -- set both.
@@ -233,7 +247,7 @@ create function {{.schema}}.enqueue(
   aggregate_type text,
   aggregate_id   anycompatible, -- a text, an integer or a UUID, as in an INSERT
   event_type     text,
-  payload        json,
+  payload        json        default null,
   headers        jsonb       default null,
   routing_key    text        default null,
   exchange       text        default null,
@@ -241,7 +255,10 @@ create function {{.schema}}.enqueue(
   id             uuid        default null,
   content_type   text        default null,
   ordering_key   text        default null,
-  bulk           boolean     default false
+  bulk           boolean     default false,
+  payload_bytes  bytea       default null,
+  properties     jsonb       default null,
+  mandatory      boolean     default null
 ) returns uuid
 language plpgsql
 as $$
@@ -249,11 +266,12 @@ declare
   event_id pg_catalog.uuid := coalesce(id, {{.schema}}.uuid_v7());
 begin
   insert into {{.schema}}.events
-    (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key, bulk)
+    (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key, bulk,
+     payload_bytes, properties, mandatory)
   values
     (event_id, enqueue.aggregate_type, enqueue.aggregate_id, enqueue.event_type, enqueue.payload, enqueue.headers,
      enqueue.routing_key, enqueue.exchange, coalesce(enqueue.available_at, pg_catalog.now()), enqueue.content_type, enqueue.ordering_key,
-     enqueue.bulk);
+     enqueue.bulk, enqueue.payload_bytes, enqueue.properties, enqueue.mandatory);
   return event_id;
 end $$;
 

@@ -16,4 +16,4 @@ where ctid = any ((
      and bool_and(available_at <= clock_timestamp()
                   and not exists (select from {{.schema}}.pauses p where p.event_type in ('', candidates.event_type))
                   and case when ordering_key <> '' then {{.schema}}.must_wait(array[id], array[ordering_key::text], sequence) = '{}' else true end))::tid[])
-returning {{template "event_columns.sql"}}, headers, payload
+returning {{template "event_columns.sql"}}, headers, properties, payload, payload_bytes

@@ -1,15 +1,22 @@
 -- Returns one event with all its columns, and the number of seconds until it is due and until its lease expires.
 --   @event_id           the event
---   @max_payload_size   the payload is null if its text has more bytes
+--   @max_payload_size   the payload is null if it has more bytes
 select {{template "summary_columns.sql" .}},
-       e.exchange, e.routing_key, e.content_type, e.headers, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
+       e.exchange, e.routing_key, e.content_type, e.mandatory, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
+       nullif(e.headers::jsonb, 'null') as headers, nullif(e.properties, 'null') as properties,
        case when e.waits_for not in ('key', 'operator', 'nothing') and isfinite(e.available_at)
             then extract(epoch from e.available_at - clock_timestamp())::float8 end as due_in,
        extract(epoch from e.claim_expires_at - clock_timestamp())::float8 as lease_ends_in,
        coalesce(e.timeline, '[]') as timeline, clock_timestamp() as now,
-       pg_typeof(e.payload)::text as payload_type, octet_length(e.payload::text) as payload_size,
-       case when octet_length(e.payload::text) <= @max_payload_size::int8 then e.payload end as payload_bytes,
+       body.type as payload_type, body.size as payload_size,
+       case when body.type = 'json' and body.size <= @max_payload_size::int8 then e.payload end as payload_json,
+       case when body.type = 'bytea' and body.size <= @max_payload_size::int8 then e.payload_bytes end as payload_bytes,
        e.rang as relay_notified, case when e.due_at < '9999-12-31' then e.due_at end as due_at,
        e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at
 from only {{.schema}}.events e
+cross join lateral ( -- the column that the relay sends (scanner/events.go)
+  select case when is_bytes then 'bytea' else 'json' end as type,
+         case when is_bytes then octet_length(e.payload_bytes) else coalesce(octet_length(e.payload::text), 0) end as size
+  from (select e.payload_bytes is not null and coalesce(e.payload::text, 'null') = 'null' as is_bytes) chosen
+  offset 0) body
 where e.id = @event_id::uuid
