@@ -9,9 +9,11 @@ import (
 // historyLength is the number of minutes in a history, including the current minute.
 const historyLength = 60
 
-// history contains the lags of the events that were published in each minute of the last hour. A minute overwrites the one that was an hour
-// before. The zero value is ready to use.
-type history [historyLength]minute
+// history contains statistics of the events that were published in each minute of the last hour. The zero value is ready to use.
+type history struct {
+	current minute
+	past    [historyLength]event.MinuteStats // a minute overwrites the one that was an hour before
+}
 
 // minute contains the lags of the events that were published in one minute.
 type minute struct {
@@ -20,14 +22,22 @@ type minute struct {
 	maxLag time.Duration
 }
 
-// at returns the minute that contains the time t. It is empty if no event was published in this minute.
-func (h *history) at(t time.Time) *minute {
-	began := t.UTC().Truncate(time.Minute)
-	m := &h[began.Unix()/60%historyLength]
-	if !m.began.Equal(began) {
-		*m = minute{began: began}
+// at returns the current minute, and first begins a new one if necessary.
+func (h *history) at(now time.Time) *minute {
+	if began := now.UTC().Truncate(time.Minute); !h.current.began.Equal(began) {
+		h.saveCurrent()
+		h.current = minute{began: began}
 	}
-	return m
+	return &h.current
+}
+
+// saveCurrent copies the statistics of the current minute to h.past.
+func (h *history) saveCurrent() {
+	m := &h.current
+	median := min(m.lags.quantile(0.5), m.maxLag) // the histogram rounds the median, so it can be higher than the exact maximum
+	h.past[m.began.Minute()] = event.MinuteStats{
+		At: m.began, Published: int(m.lags.events), MedianLagSeconds: median.Seconds(), MaxLagSeconds: m.maxLag.Seconds(),
+	}
 }
 
 // add counts an event that was published in this minute.
@@ -38,12 +48,13 @@ func (m *minute) add(lag time.Duration) {
 
 // minutes returns statistics of each minute of the last hour, the oldest first. The last one is the current minute.
 func (h *history) minutes(now time.Time) []event.MinuteStats {
+	last := h.at(now).began
+	h.saveCurrent()
 	stats := make([]event.MinuteStats, historyLength)
 	for i := range stats {
-		m := h.at(now.Add(time.Duration(i+1-historyLength) * time.Minute))
-		median := min(m.lags.quantile(0.5), m.maxLag) // the histogram rounds the median, so it can be higher than the exact maximum
-		stats[i] = event.MinuteStats{
-			At: m.began, Published: int(m.lags.events), MedianLagSeconds: median.Seconds(), MaxLagSeconds: m.maxLag.Seconds(),
+		stats[i].At = last.Add(time.Duration(i+1-historyLength) * time.Minute)
+		if saved := h.past[stats[i].At.Minute()]; saved.At.Equal(stats[i].At) {
+			stats[i] = saved
 		}
 	}
 	return stats
