@@ -37,6 +37,8 @@ var Statuses = []Status{Pending, Publishing, Published, Failed, Dead, Discarded}
 
 // Event is a claimed row of the outbox.
 type Event struct {
+	Outbox string // the name of the event's outbox
+
 	ID            uuid.UUID
 	Sequence      int64
 	AggregateType string

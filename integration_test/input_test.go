@@ -100,7 +100,7 @@ func TestHeadersOfEveryType(t *testing.T) {
 		"20 digits": "12345678901234567890", "fraction": 0.25, "array": []any{int64(1), "a", []any{nil}, amqp.Table{"b": false}},
 		"object": amqp.Table{"in": amqp.Table{"side": []any{2.5}}}, "traceparent": "00-1-2-01",
 		"x-outbox-attempt": "1", "x-outbox-sequence": "1",
-		"x-outbox-aggregate-type": "test", "x-outbox-aggregate-id": "1",
+		"x-outbox": o.schema, "x-outbox-aggregate-type": "test", "x-outbox-aggregate-id": "1",
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %#v\nwant %#v", got, want)

@@ -49,7 +49,7 @@ func TestAnotherRelayGetsWhatIsHandedBack(t *testing.T) {
 	other := o.relay(noScan).asleep(o)
 	relay.stop()
 	if regexp.MustCompile("other relays not notified.*deadline exceeded").MatchString(relay.log.String()) {
-		o.exec("select pg_notify($1, '')", o.schema) // the relay gives PostgreSQL only a second for it
+		o.exec("select pg_notify('outbox_relay', $1)", o.schema) // the relay gives PostgreSQL only a second for it
 	}
 	o.reconcile(l, c) // which the scan would not have done within the hour
 	other.scanFoundNothing()

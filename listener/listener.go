@@ -1,5 +1,5 @@
 // Package listener wakes the relay when events are inserted. It keeps a connection to PostgreSQL that LISTENs for notifications. It does
-// not read events.
+// not read events. All outboxes of a database share one Listener, and each has a [Subscription].
 //
 // Writers are the transactions that insert events. Commits that send notifications have to wait for each other, so writers send them only
 // while a relay sleeps. A sleeping relay shows this by holding the doorbell lock, a shared advisory lock. Writers send notifications only
@@ -31,13 +31,13 @@ import (
 	"github.com/jackc/pgxlisten"
 
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // Options configure a Listener. All fields but OnVerified are required.
 type Options struct {
 	// Connect opens the connection that LISTENs. It must lead to PostgreSQL itself, not to a pooler in transaction mode.
 	Connect func(ctx context.Context) (*pgx.Conn, error)
-	Schema  string // the schema of the outbox; also the name of the notification channel
 	// Notify sends a notification over a connection other than the one that LISTENs.
 	Notify func(ctx context.Context, channel, payload string) error
 	Logger *slog.Logger
@@ -54,40 +54,47 @@ const (
 	maxReconnectDelay = 3300 * time.Millisecond
 )
 
+// senderSeparator divides the payload of a relay's notification into the schema, which is empty in a ping, and the id of the Listener. The
+// name of a schema can't contain it.
+const senderSeparator = "\n"
+
 // Listener LISTENs for notifications while Run runs. Any goroutine may call the other methods at any time.
 type Listener struct {
 	opts          Options
-	notified      chan struct{}               // receives a value when a writer or another relay has sent a notification
-	lockChanged   chan struct{}               // receives a value when writers may have started or stopped sending notifications
-	reconnected   chan struct{}               // receives a value when a new connection LISTENs; earlier notifications may be lost
 	pingRequested chan struct{}               // receives a value when a ping, a notification to this Listener itself, has to be sent now
 	backOff       *backoff.ExponentialBackOff // the delays between attempts to connect
-	id            string                      // identifies this Listener; the payloads of its own notifications begin with this id
+	lockRetry     *time.Timer                 // requests a ping after a doorbell lock could not be taken
+	lockBackOff   *backoff.ExponentialBackOff // the delays of lockRetry
+	id            string                      // identifies this Listener; the payloads of its own notifications end with this id
 
-	mu                sync.Mutex
-	session           *session      // nil if there is no connection
-	wantsDoorbellLock bool          // whether to hold the doorbell lock; while it is held, writers send notifications
-	roundTrip         time.Duration // how long the last ping took to arrive; 0 if none has arrived
-	outage            throttle.Throttle
-	wasConnected      bool  // whether there has ever been a connection
-	suspendReason     error // why the Listener must not connect now; nil if it may connect
+	mu            sync.Mutex
+	session       *session                 // nil if there is no connection
+	subscriptions map[string]*Subscription // by schema
+	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
+	outage        throttle.Throttle
+	wasConnected  bool  // whether there has ever been a connection
+	suspendReason error // why the Listener must not connect now; nil if it may connect
 }
 
 // session is the state of one connection that LISTENs.
 type session struct {
-	socket            net.Conn
-	receivedAt        time.Time     // when the last notification arrived, including pings
-	received          chan struct{} // receives a value after each notification, including pings
-	pingSentAt        time.Time     // when the last ping was sent to this session; zero if none was sent
-	isVerified        bool          // whether a ping has arrived, which shows that the connection works
-	hasDoorbellLock   bool          // whether this session holds the doorbell lock, so that writers send notifications
-	firstNotifyingXID uint64        // all transactions from this id on send notifications, because they insert events after the lock was taken
+	socket     net.Conn
+	receivedAt time.Time     // when the last notification arrived, including pings
+	received   chan struct{} // receives a value after each notification, including pings
+	pingSentAt time.Time     // when the last ping was sent to this session; zero if none was sent
+	isVerified bool          // whether a ping has arrived, which shows that the connection works
+
+	// doorbells has an entry for each doorbell lock that this session holds, by the lock's key. The value is a transaction id. All transactions
+	// from this id on send notifications, because they insert events after the lock was taken.
+	doorbells map[int64]uint64
 }
 
 // New returns a Listener without connecting.
 func New(o Options) *Listener {
+	lockRetry := time.NewTimer(0)
+	lockRetry.Stop()
 	return &Listener{
-		opts: o, notified: make(chan struct{}, 1), lockChanged: make(chan struct{}, 1), reconnected: make(chan struct{}, 1),
+		opts: o, subscriptions: map[string]*Subscription{}, lockRetry: lockRetry, lockBackOff: newBackOff(time.Millisecond, time.Second),
 		pingRequested: make(chan struct{}, 1), backOff: newBackOff(minReconnectDelay, maxReconnectDelay), id: "relay " + uuid.NewString(),
 	}
 }
@@ -97,41 +104,6 @@ func newBackOff(minDelay, maxDelay time.Duration) *backoff.ExponentialBackOff {
 	b := backoff.NewExponentialBackOff()
 	b.InitialInterval, b.MaxInterval, b.Multiplier = minDelay, maxDelay, 2
 	return b
-}
-
-// Notified returns a channel that receives a value when a writer or another relay has sent a notification. Another relay sends one when it
-// has more events than it can publish, and needs help.
-func (l *Listener) Notified() <-chan struct{} { return l.notified }
-
-// LockChanged returns a channel that receives a value when the Listener has taken or released the doorbell lock, and when its connection is
-// lost. Writers send notifications only while a relay holds this lock.
-func (l *Listener) LockChanged() <-chan struct{} { return l.lockChanged }
-
-// Reconnected returns a channel that receives a value when a new connection LISTENs. The relay has to look for events then, because
-// notifications may have been lost before.
-func (l *Listener) Reconnected() <-chan struct{} { return l.reconnected }
-
-// RequestNotifications sets whether writers should send notifications. The relay needs them only while it sleeps. The change takes effect
-// some time after the call. WritersNotify reports whether writers send notifications now.
-func (l *Listener) RequestNotifications(wanted bool) {
-	l.mu.Lock()
-	hasChanged := l.wantsDoorbellLock != wanted
-	l.wantsDoorbellLock = wanted
-	l.mu.Unlock()
-	if hasChanged {
-		signal(l.pingRequested)
-	}
-}
-
-// WritersNotify reports whether writers send notifications, as RequestNotifications(true) has requested. Transactions with an id below
-// firstNotifyingXID may have inserted events before that, and so without a notification.
-func (l *Listener) WritersNotify() (firstNotifyingXID uint64, ok bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.session == nil || !l.session.hasDoorbellLock || !l.wantsDoorbellLock {
-		return 0, false
-	}
-	return l.session.firstNotifyingXID, true
 }
 
 // Connected reports whether the Listener has a connection over which notifications arrive.
@@ -146,15 +118,6 @@ func (l *Listener) RoundTrip() (roundTrip time.Duration, connected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.roundTrip, l.session != nil && l.session.isVerified
-}
-
-// NotifyOthers sends a notification to the other relays of this outbox, so that they look for events, too. It does nothing while the
-// Listener is suspended.
-func (l *Listener) NotifyOthers(ctx context.Context) error {
-	if l.currentSuspendReason() != nil {
-		return nil
-	}
-	return l.opts.Notify(ctx, l.opts.Schema, l.id+" ring")
 }
 
 // Suspend closes the connection, and prevents new ones until Resume is called. Meanwhile writers send no notifications for this relay. The
@@ -188,7 +151,7 @@ func (l *Listener) currentSuspendReason() error {
 func (l *Listener) Run(ctx context.Context) {
 	// ReconnectDelay is short, because connect itself waits between two attempts.
 	p := pgxlisten.Listener{Connect: l.connect, LogError: l.handleError, ReconnectDelay: time.Millisecond}
-	p.Handle(l.opts.Schema, l)
+	p.Handle(sql.Channel, l)
 	ctx, stop := context.WithCancel(ctx)
 	var pinger sync.WaitGroup
 	pinger.Go(func() { l.sendPings(ctx) })
@@ -219,9 +182,11 @@ func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
 // that calls Run.
 func (l *Listener) HandleBacklog(_ context.Context, _ string, conn *pgx.Conn) error {
 	l.mu.Lock()
-	l.session = &session{socket: conn.PgConn().Conn(), receivedAt: time.Now(), received: make(chan struct{}, 1)}
+	l.session = &session{socket: conn.PgConn().Conn(), receivedAt: time.Now(), received: make(chan struct{}, 1), doorbells: map[int64]uint64{}}
+	for _, sub := range l.subscriptions {
+		signal(sub.reconnected)
+	}
 	l.mu.Unlock()
-	signal(l.reconnected)
 	signal(l.pingRequested)
 	return nil
 }
@@ -229,23 +194,21 @@ func (l *Listener) HandleBacklog(_ context.Context, _ string, conn *pgx.Conn) er
 // HandleNotification handles a notification. If it comes from a writer or another relay, it wakes this relay. If it is a ping that this
 // Listener has sent to itself, handlePing handles it. pgxlisten calls HandleNotification on the goroutine that calls Run.
 func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notification, conn *pgx.Conn) error {
+	schema, sender, _ := strings.Cut(n.Payload, senderSeparator)
 	l.mu.Lock()
 	s := l.session
 	if s != nil {
 		s.receivedAt = time.Now()
 		signal(s.received)
 	}
-	l.mu.Unlock()
-	suffix, isOwn := strings.CutPrefix(n.Payload, l.id)
-	switch {
-	case isOwn && suffix == pingSuffix && s != nil:
-		return l.handlePing(ctx, conn, s)
-	case isOwn, strings.HasSuffix(n.Payload, pingSuffix): // sent by this relay to wake the others, or the ping of another relay
-		return nil
-	default:
-		signal(l.notified)
-		return nil
+	if sub := l.subscriptions[schema]; sub != nil && sender != l.id {
+		signal(sub.notified)
 	}
+	l.mu.Unlock()
+	if schema == "" && sender == l.id && s != nil {
+		return l.handlePing(ctx, conn, s)
+	}
+	return nil
 }
 
 // handleError records that the connection was lost, or that an attempt to connect failed. pgxlisten also calls it when ctx is done.
@@ -265,7 +228,9 @@ func (l *Listener) recordLoss(err error) {
 		l.session = nil
 	}
 	l.logFailed(err)
-	signal(l.lockChanged)
+	for _, sub := range l.subscriptions {
+		signal(sub.lockChanged)
+	}
 }
 
 // signal sends a value to a channel of capacity 1. If the channel already contains a value, signal does nothing.

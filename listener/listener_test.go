@@ -22,12 +22,12 @@ func TestWritersRingOnlyWhileTheRelayRests(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = neighbour.Close(context.Background()) }()
-	if _, err := neighbour.Exec(t.Context(), "listen outbox"); err != nil {
+	if _, err := neighbour.Exec(t.Context(), "listen outbox_relay"); err != nil {
 		t.Fatal(err)
 	}
 	rings := func() (n int) { // the number of notifications from writers since the last call
 		t.Helper()
-		b.exec("notify outbox, 'up to here'")
+		b.exec("notify outbox_relay, 'up to here'")
 		for {
 			got, err := neighbour.WaitForNotification(t.Context())
 			if err != nil {
@@ -36,7 +36,7 @@ func TestWritersRingOnlyWhileTheRelayRests(t *testing.T) {
 			switch got.Payload {
 			case "up to here":
 				return n
-			case "":
+			case "outbox":
 				n++
 			}
 		}
@@ -269,24 +269,52 @@ func TestWritersDoNotRingWhileTheQueueFillsUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = neighbour.Close(context.Background()) }()
-	if _, err := neighbour.Exec(t.Context(), "listen outbox"); err != nil {
+	if _, err := neighbour.Exec(t.Context(), "listen outbox_relay"); err != nil {
 		t.Fatal(err)
 	}
 	b.insert()
 	if rang := b.count("select count(*) from outbox.events where rang"); rang != 1 {
 		t.Errorf("%d events found the relay asleep, want 1", rang)
 	}
-	b.exec("notify outbox, 'after the event'")
+	b.exec("notify outbox_relay, 'after the event'")
 	for {
 		got, err := neighbour.WaitForNotification(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		switch got.Payload {
-		case "":
+		case "outbox":
 			t.Fatal("the writer rang")
 		case "after the event":
 			return
 		}
 	}
+}
+
+// A session that keeps the doorbell lock of one outbox must not keep the relay from sleeping on another.
+func TestOutboxesShareTheConnectionButNotTheLock(t *testing.T) {
+	t.Parallel()
+	b := start(t)
+	other := b.Subscribe("other")
+	tx, err := b.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = tx.Rollback(context.Background()) }()
+	if _, err := tx.Exec(t.Context(), "select pg_advisory_xact_lock($1)", other.lockKey); err != nil {
+		t.Fatal(err)
+	}
+	otherIsAsleep := func() bool { _, ok := other.WritersNotify(); return ok }
+	other.RequestNotifications(true)
+	b.RequestNotifications(true)
+	b.eventually("asleep", b.isAsleep)
+	b.insert()
+	b.await(b.Notified(), "the writer rings")
+	if otherIsAsleep() || len(other.Notified()) > 0 {
+		t.Error("the other outbox has its lock, or was notified")
+	}
+	_ = tx.Rollback(t.Context())
+	b.eventually("the other outbox gets its lock", otherIsAsleep)
+	other.Close()
+	b.eventually("only one lock is left", func() bool { return b.locks() == 1 && b.isAsleep() })
 }

@@ -21,6 +21,7 @@ func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
 // fixture is a running listener, with its log and a database that contains the outbox.
 type fixture struct {
 	*Listener
+	*Subscription
 	tb     testing.TB
 	pool   *pgxpool.Pool
 	logs   lines
@@ -50,9 +51,10 @@ func listen(tb testing.TB, url, listenURL string) *fixture {
 	}
 	config.RuntimeParams["application_name"] = name
 	b.Listener = New(Options{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, Schema: "outbox", Notify: b.send,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, Notify: b.send,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
+	b.Subscription = b.Subscribe("outbox")
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { b.Run(ctx) })

@@ -18,10 +18,6 @@ const (
 	// If a ping can't be sent, the delay before the next attempt grows from minPingRetryDelay to maxPingRetryDelay.
 	minPingRetryDelay = 50 * time.Millisecond
 	maxPingRetryDelay = pingInterval / 4
-
-	// pingSuffix is the end of a ping's payload. The payload begins with the id of the Listener that has sent the ping. Do not change this
-	// suffix, because relays of other versions recognize pings by it, and ignore them.
-	pingSuffix = " echo"
 )
 
 // sendPings sends pings until ctx is done. A ping is a notification from the Listener to itself. It is sent in these cases:
@@ -41,6 +37,7 @@ func (l *Listener) sendPings(ctx context.Context) {
 			return
 		case <-l.pingRequested:
 		case <-retry:
+		case <-l.lockRetry.C:
 		case <-tick.C:
 			l.mu.Lock()
 			isPingDue := l.session != nil && time.Since(l.session.receivedAt) >= pingInterval
@@ -73,7 +70,7 @@ func (l *Listener) checkConnection(ctx context.Context) (sent bool) {
 	}
 	pingCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	if err := l.opts.Notify(pingCtx, l.opts.Schema, l.id+pingSuffix); err != nil {
+	if err := l.opts.Notify(pingCtx, sql.Channel, senderSeparator+l.id); err != nil {
 		l.opts.Logger.Debug("listener could not notify itself", "error", err)
 		return false
 	}
@@ -117,7 +114,6 @@ func (l *Listener) closeBroken(s *session) {
 // fallen asleep or woken up, handlePing also takes or releases the doorbell lock.
 func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) error {
 	l.mu.Lock()
-	wantsLock := l.wantsDoorbellLock
 	if !s.pingSentAt.IsZero() { // zero if the ping was sent to check the previous connection, and arrives on this one
 		l.roundTrip = time.Since(s.pingSentAt)
 	}
@@ -140,23 +136,11 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 			return err
 		}
 	}
-	if s.hasDoorbellLock == wantsLock {
-		return nil
-	}
-	xid, err := l.setDoorbellLock(ctx, conn, wantsLock)
+	err := l.setDoorbellLocks(ctx, conn, s)
 	if err != nil {
-		_ = conn.Close(ctx) // releases the lock, which may have been taken in spite of the error
-		return err
+		_ = conn.Close(ctx) // releases the locks, which may have been taken in spite of the error
 	}
-	l.mu.Lock()
-	s.hasDoorbellLock, s.firstNotifyingXID = wantsLock, xid
-	hasChanged := l.wantsDoorbellLock != wantsLock // RequestNotifications was called meanwhile
-	l.mu.Unlock()
-	signal(l.lockChanged)
-	if hasChanged {
-		signal(l.pingRequested)
-	}
-	return nil
+	return err
 }
 
 // setTimeouts changes timeouts of the PostgreSQL session that LISTENs. It turns off the idle timeout, because the session may be idle for
@@ -172,23 +156,4 @@ func setTimeouts(ctx context.Context, conn *pgx.Conn) error {
 		return fmt.Errorf("setting the timeouts of the LISTEN connection: %w", err)
 	}
 	return nil
-}
-
-// setDoorbellLock takes or releases the doorbell lock, which makes writers send notifications. If it takes the lock, it returns a new
-// transaction id. Transactions with a lower id may have inserted events before that, and so without a notification. The xmax of a snapshot
-// can't be used instead of a new id, because transactions that are open already may have higher ids.
-func (l *Listener) setDoorbellLock(ctx context.Context, conn *pgx.Conn, take bool) (xid uint64, err error) {
-	if !take {
-		if _, err := conn.Exec(ctx, "select pg_advisory_unlock_shared($1)", sql.DoorbellLockKey(l.opts.Schema)); err != nil {
-			return 0, fmt.Errorf("releasing the lock that makes writers notify: %w", err)
-		}
-		return 0, nil
-	}
-	if _, err := conn.Exec(ctx, "select pg_advisory_lock_shared($1)", sql.DoorbellLockKey(l.opts.Schema)); err != nil {
-		return 0, fmt.Errorf("taking the lock that makes writers notify: %w", err)
-	}
-	if err := conn.QueryRow(ctx, "select pg_current_xact_id()").Scan(&xid); err != nil {
-		return 0, fmt.Errorf("getting a transaction id: %w", err)
-	}
-	return xid, nil
 }

@@ -67,6 +67,7 @@ func (m *messageBuilder) build(e *event.Event, frameMax int) (destination, amqp.
 			return destination{}, amqp.Publishing{}, err
 		}
 	}
+	m.headers["x-outbox"] = e.Outbox // replaces a header of the producer
 	m.headers[headerPrefix+"aggregate-type"] = e.AggregateType
 	m.headers[headerPrefix+"aggregate-id"] = e.AggregateID
 	m.headers[headerPrefix+"sequence"] = strconv.FormatInt(e.Sequence, 10)

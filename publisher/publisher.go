@@ -56,7 +56,7 @@ type Options struct {
 	// later. So a message with the header x-delay that one of them returns is Acked.
 	DelayedExchanges []string
 	// RoutingKey is the template of the routing key for events that have none of their own. It can use .EventType, .AggregateType,
-	// .AggregateID, .ID and .Sequence, for example "{{.AggregateType}}.{{.EventType}}". "" means "{{.EventType}}".
+	// .AggregateID, .ID, .Sequence and .Outbox, for example "{{.AggregateType}}.{{.EventType}}". "" means "{{.EventType}}".
 	RoutingKey     string
 	ConfirmTimeout time.Duration // how long RabbitMQ may take to confirm an event
 	MaxInFlight    int           // maximum number of events that were sent and have no outcome yet; Publish does not send more

@@ -17,8 +17,8 @@ type routingKeyFunc func(*event.Event) (string, error)
 
 // routingKeyData has the fields that a routing key template can use.
 type routingKeyData struct {
-	EventType, AggregateType, AggregateID, ID string
-	Sequence                                  int64
+	EventType, AggregateType, AggregateID, ID, Outbox string
+	Sequence                                          int64
 }
 
 // CheckRoutingKey returns an error if a template for routing keys is wrong. A field that does not exist, as in {{.Typo}}, is noticed only
@@ -31,7 +31,7 @@ func CheckRoutingKey(text string) error {
 	}
 	_, err = routingKey(&event.Event{Type: "order.created", AggregateType: "order", AggregateID: "42", Sequence: 1})
 	if err != nil && strings.Contains(err.Error(), "can't evaluate field") {
-		return errors.New("an event has only EventType, AggregateType, AggregateID, ID and Sequence")
+		return errors.New("an event has only EventType, AggregateType, AggregateID, ID, Sequence and Outbox")
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func parseRoutingKey(text string) (routingKeyFunc, error) {
 	}
 	return func(e *event.Event) (string, error) {
 		var key strings.Builder
-		data := routingKeyData{e.Type, e.AggregateType, e.AggregateID, e.ID.String(), e.Sequence}
+		data := routingKeyData{e.Type, e.AggregateType, e.AggregateID, e.ID.String(), e.Outbox, e.Sequence}
 		if err := t.Execute(&key, data); err != nil {
 			return "", fmt.Errorf("the routing key template fails for this event: %w", err)
 		}

@@ -43,8 +43,11 @@ type Config struct {
 	Database *pgxpool.Config
 	// Listen says how to connect directly to PostgreSQL, for LISTEN. Set it if Database leads to a pooler in transaction mode.
 	Listen *pgxpool.Config
-	// Schema contains the outbox's tables. The default is "outbox".
+	// Schema contains the outbox's tables. The default is "outbox". With a pattern such as "tenant_*", the relay serves each schema that
+	// matches, and looks for new ones at each scan interval.
 	Schema string
+	// Outboxes, if set, lists the outboxes to serve. The other fields are then their defaults.
+	Outboxes []Outbox
 
 	// AMQPURLs are the URLs of the RabbitMQ nodes, which are tried in turn.
 	AMQPURLs []string
@@ -57,8 +60,8 @@ type Config struct {
 	ExchangeType        string // direct, topic, fanout, headers, or x-... of a plugin; default topic
 	SkipExchangeDeclare bool   // do not create Exchange, which then has to exist
 	UseDefaultExchange  bool   // publish to AMQP's exchange "" instead of Exchange, so that the routing key names a queue
-	// RoutingKey is the Go template of the routing key for events that have none. It can use EventType, AggregateType, AggregateID, ID and
-	// Sequence. The default is "{{.EventType}}".
+	// RoutingKey is the Go template of the routing key for events that have none. It can use EventType, AggregateType, AggregateID, ID,
+	// Sequence and Outbox. The default is "{{.EventType}}".
 	RoutingKey string
 	// DelayedExchanges names the exchanges of the type x-delayed-message. An event with the header x-delay is PUBLISHED although one of them
 	// returns it.
@@ -88,9 +91,10 @@ type Config struct {
 	Registerer prometheus.Registerer
 
 	// OnStart, if set, is called once by the goroutine of Run, after the first attempt to reach the database, even if the database is down.
-	// It is not called if this attempt makes Run return. Use it to tell a service manager that the start has not failed.
+	// It is not called if this attempt makes Run return. Use it to tell a service manager that the start has not failed. With many
+	// outboxes it is called at once.
 	OnStart func()
-	// Trace, if set, is called for each attempt to publish an event, after its outcome was saved, always by the same goroutine. It must not
+	// Trace, if set, is called for each attempt to publish an event, after its outcome was saved, by one goroutine for each outbox. It must not
 	// block, nor change or keep the event. It returns the id of the attempt's trace, for exemplars in the metrics, or "".
 	Trace func(event.Attempt) (traceID string)
 }

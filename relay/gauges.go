@@ -4,11 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -21,30 +23,36 @@ const (
 )
 
 // registerGauges adds the metrics that are read at each scrape: the number of events in the table, and the state of the connections.
-func (o *outbox) registerGauges() {
-	o.metrics.MustRegister(newGaugeCollector(o.scanner.ReadGauges, o.config.componentLogger("http")))
+func (o *outbox) registerGauges(reads *pacer) {
+	table := newGaugeCollector(o.scanner.ReadGauges, o.config.componentLogger("http"))
+	if o.config.hasManyOutboxes() {
+		o.jobs = append(o.jobs, table.readInBackground(reads))
+	}
+	o.metrics.MustRegister(table)
 	addGauge := func(name, help string, value func() float64) {
 		o.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
-	addBoolGauge := func(name, help string, value func() bool) {
-		addGauge(name, help, func() float64 {
-			if value() {
-				return 1
-			}
-			return 0
-		})
-	}
+	addBoolGauge := func(name, help string, value func() bool) { o.metrics.MustRegister(newBoolGauge(name, help, value)) }
 	addGauge("outbox_scan_interval_seconds", "The current --scan-interval.", func() float64 { return o.dispatcher.ScanInterval().Seconds() })
 	addBoolGauge("outbox_broker_connected", "1 while connected to RabbitMQ.", func() bool { return o.publisher.State().Connected })
 	addBoolGauge("outbox_broker_blocked", "1 while RabbitMQ blocks publishers.", func() bool { return o.publisher.State().Blocked })
-	if o.listener != nil {
-		addBoolGauge("outbox_listener_connected", "1 while notifications arrive on the LISTEN connection.", o.listener.Connected)
+	if o.db.listener != nil {
+		addBoolGauge("outbox_listener_connected", "1 while notifications arrive on the LISTEN connection.", o.db.listener.Connected)
 		addGauge("outbox_listener_echo_seconds", "Time that the relay's last test notification to itself took. 0 if none has arrived.",
 			func() float64 {
-				echo, _ := o.listener.RoundTrip()
+				echo, _ := o.db.listener.RoundTrip()
 				return echo.Seconds()
 			})
 	}
+}
+
+func newBoolGauge(name, help string, value func() bool) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+		if value() {
+			return 1
+		}
+		return 0
+	})
 }
 
 // gaugeCollector is a Prometheus collector that queries the table of events at each scrape. It returns no metrics if the query fails.
@@ -54,10 +62,11 @@ type gaugeCollector struct {
 
 	events, oldestPending, oldestBulk, oldestPause, oldestTransaction, heldKeys *prometheus.Desc
 
-	mu         sync.Mutex
-	latest     scanner.Gauges // result of the last query
-	queriedAt  time.Time      // when the last query ended
-	succeeded  bool           // whether the last query succeeded
+	scraped chan struct{}                  // receives a value after a scrape; nil if a scrape waits for the query
+	latest  atomic.Pointer[scanner.Gauges] // result of the last query; nil if it failed
+
+	mu         sync.Mutex // held during a query
+	queriedAt  time.Time  // when the last query ended
 	failureLog throttle.Throttle
 }
 
@@ -93,8 +102,15 @@ func (g *gaugeCollector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector. Concurrent scrapes share one query.
 func (g *gaugeCollector) Collect(ch chan<- prometheus.Metric) {
-	values, ok := g.currentValues()
-	if !ok {
+	if g.scraped == nil {
+		g.refresh(context.Background())
+	}
+	select {
+	case g.scraped <- struct{}{}:
+	default:
+	}
+	values := g.latest.Load()
+	if values == nil {
 		return
 	}
 	for _, s := range event.Statuses {
@@ -107,23 +123,39 @@ func (g *gaugeCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(g.heldKeys, prometheus.GaugeValue, float64(values.KeysHeldByDead))
 }
 
-// currentValues returns the result of the last query. If the result is older than gaugesMaxAge, currentValues runs the query again. ok is
-// false if the query failed.
-func (g *gaugeCollector) currentValues() (values scanner.Gauges, ok bool) {
+// readInBackground makes each scrape return the values that were read after the previous one, and returns the job that reads them. So a
+// scrape neither waits for the slowest of many outboxes, nor takes all connections.
+func (g *gaugeCollector) readInBackground(reads *pacer) periodic.Job {
+	g.scraped = make(chan struct{}, 1)
+	return periodic.Job{Run: func(ctx context.Context) time.Duration {
+		select {
+		case <-ctx.Done():
+		case <-g.scraped:
+			reads.wait(ctx)
+			g.refresh(ctx)
+		}
+		return 0
+	}}
+}
+
+// refresh runs the query, unless its last result is younger than gaugesMaxAge.
+func (g *gaugeCollector) refresh(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if time.Since(g.queriedAt) < gaugesMaxAge {
-		return g.latest, g.succeeded
+		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), gaugesTimeout)
+	queryCtx, cancel := context.WithTimeout(ctx, gaugesTimeout)
 	defer cancel()
-	var err error
-	g.latest, err = g.readGauges(ctx)
-	g.queriedAt, g.succeeded = time.Now(), err == nil
-	if err != nil && g.failureLog.Allow() {
+	values, err := g.readGauges(queryCtx)
+	if g.queriedAt = time.Now(); err == nil {
+		g.latest.Store(&values)
+		return
+	}
+	g.latest.Store(nil)
+	if ctx.Err() == nil && g.failureLog.Allow() {
 		g.log.Warn("metrics lack the number of events and the age of the oldest", "error", err)
 	}
-	return g.latest, g.succeeded
 }
 
 func orZero(v *float64) float64 {

@@ -57,7 +57,7 @@ func (c *loggedConn) Write(data []byte) (int, error) {
 		case 'P': // Parse
 			c.prepared[fields[0]] = fields[1]
 		case 'B': // Bind
-			if text := c.prepared[fields[1]]; !strings.Contains(text, "pg_notify") || !bytes.Contains(rest[:end], []byte(" echo")) {
+			if text := c.prepared[fields[1]]; !strings.Contains(text, "pg_notify") || !bytes.Contains(rest[:end], []byte("\nrelay ")) {
 				c.log.add(text)
 			}
 		}

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -18,7 +17,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
-	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -27,47 +25,60 @@ import (
 // outbox contains the parts of a relay that work on one outbox table.
 type outbox struct {
 	config     *Config
-	primary    *connection.Primary
+	schema     string
+	db         *database
 	scanner    *scanner.Scanner
 	publisher  *publisher.Publisher
-	listener   *listener.Listener // nil with Config.PollOnly
 	dispatcher *dispatch.Relay
 	setup      *setupCheck
 	metrics    *prometheus.Registry // one collector for all metrics, so that either all or none are registered
+	jobs       []periodic.Job       // beside those of the dispatcher
 }
 
-// openOutbox creates the parts, and connects them with each other. The caller closes the scanner.
-func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outbox, error) {
-	primary := connection.FollowPrimary(c.Database)
-	if c.Listen != nil {
-		connection.FollowPrimary(c.Listen) // needs no Check, because the listener's pings find a dead connection
+// runOutbox relays the events of one outbox until ctx is done. It returns a *sql.SchemaError if it can't use the schema.
+func (r *Relay) runOutbox(ctx context.Context, m *member) error {
+	var notifications dispatch.Listener // nil with Config.PollOnly
+	if m.db.listener != nil {
+		subscription := m.db.listener.Subscribe(m.schema)
+		defer subscription.Close()
+		notifications = subscription
 	}
-	sc, err := scanner.New(ctx, c.Database, scanner.Options{
-		Schema: c.Schema, Instance: c.Instance, Lease: c.Lease, MaxAttempts: c.MaxAttempts, Retention: max(c.Retention, 0),
-		ContinueAfterDead: c.ContinueAfterDead, BehindPooler: c.Listen != nil, MaxEventBytes: c.MaxEventBytes,
+	o, err := r.newOutbox(m, notifications)
+	if err != nil {
+		return err
+	}
+	unregister, err := m.config.register(o.metrics)
+	if err != nil {
+		return err
+	}
+	defer unregister()
+	r.setState(m, o, "")
+	return o.run(ctx)
+}
+
+// newOutbox creates the parts, and connects them with each other.
+func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, error) {
+	c := &m.config
+	pub, err := c.newPublisher(m.name)
+	if err != nil {
+		return nil, err
+	}
+	sc, err := scanner.New(m.db.pool, scanner.Options{
+		Name: m.name, Schema: m.schema, Instance: c.Instance, Lease: c.Lease, MaxAttempts: c.MaxAttempts, Retention: max(c.Retention, 0),
+		ContinueAfterDead: c.ContinueAfterDead, MaxEventBytes: c.MaxEventBytes,
 	})
 	if err != nil {
 		return nil, err
 	}
-	o := &outbox{config: c, primary: primary, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry()}
-	var listenerOrNil dispatch.Listener // an interface that contains a nil *Listener would not be nil
-	if !c.PollOnly {
-		o.listener = listener.New(listener.Options{
-			Connect: func(ctx context.Context) (*pgx.Conn, error) {
-				return connection.Open(ctx, cmp.Or(c.Listen, c.Database))
-			},
-			Schema: c.Schema, Notify: sc.Notify, OnVerified: sc.LockPresence, Logger: c.componentLogger("listener"),
-		})
-		listenerOrNil = o.listener
-	}
+	o := &outbox{config: c, schema: m.schema, db: m.db, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry()}
 	options := dispatch.Options{
 		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Lease: c.Lease, Grace: max(c.Grace, 0),
 		Policy: dispatch.Policy{
 			MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
 			Unroutable: dispatch.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.ContinueAfterDead,
 		},
-		MaxInFlight: maxBatchesInFlight * c.BatchSize, MaxInFlightBytes: maxBytesInFlight,
-		Logger: c.componentLogger("relay"), Metrics: dispatch.NewMetrics(o.metrics), RetryRequests: pub.RetryRequests(),
+		MaxInFlight: maxBatchesInFlight * c.BatchSize, MaxInFlightBytes: maxBytesInFlight, Budget: r.budget,
+		Logger: c.componentLogger("relay"), Metrics: dispatch.NewMetrics(o.metrics, r.histograms), RetryRequests: pub.RetryRequests(),
 	}
 	if c.Trace != nil {
 		options.Trace = func(a event.Attempt) string {
@@ -76,9 +87,10 @@ func openOutbox(ctx context.Context, c *Config, pub *publisher.Publisher) (*outb
 		}
 	}
 	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
-	o.dispatcher = dispatch.New(options, table, pub, listenerOrNil)
-	o.setup = newSetupCheck(sc, c.Schema, o.listener, c.Logger)
-	o.registerGauges()
+	o.dispatcher = dispatch.New(options, table, pub, notifications)
+	o.setup = newSetupCheck(sc, m.schema, m.db, c.Logger)
+	o.jobs = append(o.setup.jobs(o.dispatcher.IdleGates()), o.routingJob())
+	o.registerGauges(&r.gaugeReads)
 	return o, nil
 }
 
@@ -93,22 +105,24 @@ func (o *outbox) run(ctx context.Context) error {
 	connCtx, closeConns := context.WithCancel(context.WithoutCancel(ctx))
 	defer closeConns()
 
-	goroutines.Go(func() { _ = o.publisher.Run(connCtx) })
-	goroutines.Go(func() { periodic.Run(connCtx, periodic.Every(time.Second, o.primary.Check)) })
+	connectBroker := sync.OnceFunc(func() { goroutines.Go(func() { _ = o.publisher.Run(connCtx) }) })
+	if !o.config.hasManyOutboxes() { // one of many may be tried again and again, without ever needing RabbitMQ
+		connectBroker()
+	}
 	if err := o.waitForDatabase(ctx); err != nil {
 		return err
 	}
 	unmarked := 0 // no reason for an error, because these events are sent again after a takeover
 	if ctx.Err() == nil {
-		jobs := append(o.setup.jobs(o.dispatcher.IdleGates()), o.routingJob(), o.versionJob(stop))
-		goroutines.Go(func() { periodic.Run(connCtx, jobs...) })
-		if o.listener != nil {
-			goroutines.Go(func() { o.listener.Run(connCtx) })
+		connectBroker()
+		goroutines.Go(func() { periodic.Run(connCtx, append(o.jobs, o.versionJob(stop))...) })
+		if o.db.listener != nil {
+			o.db.startListening()
 		}
 		unmarked = o.dispatcher.Run(ctx)
 	}
 	o.config.Logger.Info("stopped", "cause", context.Cause(ctx), "unsettled", unmarked)
-	if tooNew, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && tooNew.Schema == o.config.Schema {
+	if tooNew, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && tooNew.Schema == o.schema {
 		return tooNew
 	}
 	return nil
@@ -119,7 +133,10 @@ func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
 	job := periodic.Every(setupCheckInterval, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
-		_, err := sql.RereadVersion(ctx, o.scanner.Pool(), o.config.Schema)
+		err := o.scanner.Use(ctx, func(conn *pgx.Conn) error {
+			_, err := sql.RereadVersion(ctx, conn, o.schema)
+			return err
+		})
 		if err, ok := errors.AsType[*sql.SchemaError](err); ok && err.IsTooNew() {
 			stop(err)
 		}
@@ -178,5 +195,9 @@ func (o *outbox) checkSchema(ctx context.Context) error {
 	if _, notConnected := errors.AsType[*pgconn.ConnectError](err); notConnected {
 		return connection.ExplainError(err)
 	}
-	return doctor.Explain(ctx, o.scanner.Pool(), o.config.Schema, err)
+	_ = o.scanner.Use(ctx, func(conn *pgx.Conn) error {
+		err = doctor.Explain(ctx, conn, o.schema, err)
+		return err
+	})
+	return err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
@@ -29,7 +31,11 @@ func (o *outbox) routingJob() periodic.Job {
 		wait = min(2*wait, maxRoutingInterval)
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
-		relays, err := admin.ConnectedRelays(ctx, o.scanner.Pool(), o.config.Schema)
+		var relays []admin.ConnectedRelay
+		err := o.scanner.Use(ctx, func(conn *pgx.Conn) (err error) {
+			relays, err = admin.ConnectedRelays(ctx, conn, o.schema)
+			return err
+		})
 		if err != nil {
 			log.Debug("routing of the relays not compared", "error", err)
 			return wait

@@ -8,11 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
-	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -28,10 +29,10 @@ const (
 // although no statement fails: row level security hides events, a trigger is disabled, or the notification queue fills up. It logs each
 // problem when it begins and when it is over.
 type setupCheck struct {
-	scanner  *scanner.Scanner
-	schema   string
-	listener *listener.Listener // nil with --wake=none
-	log      *slog.Logger
+	scanner *scanner.Scanner
+	schema  string
+	db      *database
+	log     *slog.Logger
 
 	sequence      doctor.SequenceCheck
 	mu            sync.Mutex                    // guards problems
@@ -39,8 +40,8 @@ type setupCheck struct {
 	blockedReason atomic.Value                  // string with the reason why no event can be relayed; "" if events can be relayed
 }
 
-func newSetupCheck(sc *scanner.Scanner, schema string, lis *listener.Listener, log *slog.Logger) *setupCheck {
-	c := &setupCheck{scanner: sc, schema: schema, listener: lis, log: log, problems: map[string]*throttle.Throttle{}}
+func newSetupCheck(sc *scanner.Scanner, schema string, db *database, log *slog.Logger) *setupCheck {
+	c := &setupCheck{scanner: sc, schema: schema, db: db, log: log, problems: map[string]*throttle.Throttle{}}
 	c.blockedReason.Store("waiting for an answer")
 	return c
 }
@@ -54,18 +55,25 @@ func (c *setupCheck) jobs(gates *dispatch.IdleGates) []periodic.Job {
 	return []periodic.Job{setup, sequence}
 }
 
-func (c *setupCheck) database() doctor.Database {
-	if c.scanner.BehindPooler() {
-		return c.scanner.Pool()
-	}
-	return doctor.Direct{Database: c.scanner.Pool()}
+// withDatabase calls check with a connection, and returns its error.
+func (c *setupCheck) withDatabase(ctx context.Context, check func(doctor.Database) error) error {
+	return c.scanner.Use(ctx, func(conn *pgx.Conn) error {
+		if c.db.pool.BehindPooler() {
+			return check(conn)
+		}
+		return check(doctor.Direct{Database: conn})
+	})
 }
 
 // checkSequence checks once that the sequence is ahead of the existing events.
 func (c *setupCheck) checkSequence(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 	defer cancel()
-	f, err := c.sequence.Run(ctx, c.database(), c.schema)
+	var f doctor.Finding
+	err := c.withDatabase(ctx, func(db doctor.Database) (err error) {
+		f, err = c.sequence.Run(ctx, db, c.schema)
+		return err
+	})
 	if err != nil {
 		c.log.Debug("set-up of the database not checked", "error", err)
 		return
@@ -78,7 +86,11 @@ func (c *setupCheck) checkSequence(ctx context.Context) {
 func (c *setupCheck) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 	defer cancel()
-	findings, err := doctor.CheckSetup(ctx, c.database(), c.schema, c.listener != nil)
+	var findings []doctor.Finding
+	err := c.withDatabase(ctx, func(db doctor.Database) (err error) {
+		findings, err = doctor.CheckSetup(ctx, db, c.schema, c.db.listener != nil)
+		return err
+	})
 	if err != nil {
 		c.log.Debug("set-up of the database not checked", "error", err) // the relay's own statements fail, too, and their errors are logged
 		return
@@ -92,7 +104,7 @@ func (c *setupCheck) check(ctx context.Context) {
 		if f.StopsAllEvents {
 			blocked = f.String()
 		}
-		if f.Check == doctor.QueueCheck && c.listener != nil {
+		if f.Check == doctor.QueueCheck && c.db.listener != nil {
 			c.suspendOrResumeListener(f)
 		}
 		c.logChange(f)
@@ -106,9 +118,9 @@ func (c *setupCheck) check(ctx context.Context) {
 // notifications fail when the queue is full. It restarts the listener when the queue has room again.
 func (c *setupCheck) suspendOrResumeListener(queueFinding *doctor.Finding) {
 	if queueFinding.Level == doctor.Failure {
-		c.listener.Suspend(errors.New("PostgreSQL's notification queue fills up, so the relay does without notifications"))
+		c.db.listener.Suspend(errors.New("PostgreSQL's notification queue fills up, so the relay does without notifications"))
 	} else {
-		c.listener.Resume()
+		c.db.listener.Resume()
 	}
 }
 

@@ -37,7 +37,7 @@ func TestSequenceThatBeginsAnewIsNoticed(t *testing.T) {
 	table.insert(100)
 	table.eventually("the frontier is above all events", func() bool {
 		table.claimNew(s, plenty)
-		return !s.searchFromStart.Load() && s.frontier.lowestSequence() > 100 // the first connection resets the frontier once
+		return s.isFrontierValid() && s.frontier.lowestSequence() > 100 // the first connection resets the frontier once
 	})
 	table.exec("truncate outbox.events restart identity")
 	table.insert(1)
@@ -54,7 +54,7 @@ func TestScanFindsEventsBeforeTheFrontier(t *testing.T) {
 	table.insert(10)
 	table.eventually("the frontier is above all events", func() bool {
 		table.publishAll(s)
-		return !s.searchFromStart.Load() && s.frontier.lowestSequence() > 10
+		return s.isFrontierValid() && s.frontier.lowestSequence() > 10
 	})
 	table.exec(`update outbox.events set status = 'PENDING', published_at = null, finished_at = null, available_at = now() - interval '1 day',
 		waits_for = case sequence when 1 then 'relay' else 'time' end where sequence <= 2`)

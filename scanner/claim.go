@@ -3,7 +3,6 @@ package scanner
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -53,7 +52,7 @@ type DatabaseState struct {
 // from the start of the index if fromStart is true. If ClaimNew returns an error, it has usually claimed nothing. But if the connection was
 // lost before the answer arrived, events may have been claimed. TakeOver hands them back.
 func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Claim, DatabaseState, error) {
-	if s.searchFromStart.Swap(false) {
+	if epoch := s.db.epoch.Load(); s.epoch.Swap(epoch) != epoch {
 		s.setFrontier(frontier{})
 	}
 	if fromStart {
@@ -104,6 +103,9 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	}
 	state.MayResume = state.MayResume || pauses != s.pauses
 	s.pauses = pauses
+	if !result.More && len(state.DueLanes) == 0 {
+		s.usage.hasBacklog.Store(false)
+	}
 	return result.Claim, state, nil
 }
 
@@ -174,7 +176,7 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	limit.Events = min(limit.Events, s.candidateLimit.max)
 	args["claim_id"], args["lease"], args["max_events"], args["max_bytes"] = pgUUID(id), s.opts.Lease, limit.Events, limit.Bytes
 	args["max_event_bytes"] = s.opts.MaxEventBytes
-	args["claimed_by"] = s.presence.claimedBy()
+	args["claimed_by"] = s.db.presence.claimedBy()
 	s.inFlight.beginClaim(id)
 	defer func() { s.inFlight.endClaim(result.Events) }()
 	err = s.query(ctx, statement, args, func(rows pgx.Rows) (err error) {
@@ -183,16 +185,22 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	})
 	changed, candidates := len(result.changedIDs), result.candidates
 	s.candidateLimit.adjust(limit, changed, candidates, err)
-	if errors.Is(err, context.DeadlineExceeded) {
-		s.pool.Reset() // because the other connections are probably lost, too
-	}
 	if err != nil {
 		return claimResult{}, fmt.Errorf("claiming events: %w", err)
 	}
 	if changed > 0 {
 		s.refused.recordAccepted(claiming)
+		if s.db.sharing != nil {
+			s.db.sharing.recordBusy()
+		}
+	}
+	for i := range result.Events {
+		result.Events[i].Outbox = s.opts.Name
 	}
 	s.sampleBusyKeys(result.Events)
 	result.ID, result.More = id, candidates == limit.Events || changed < candidates
+	if result.More {
+		s.usage.hasBacklog.Store(true)
+	}
 	return result, nil
 }

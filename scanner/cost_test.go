@@ -37,7 +37,7 @@ func (c *bufferCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query 
 		}
 	}
 	var text []byte
-	_, err := c.conn.Exec(ctx, "begin; "+localSettingsSQL)
+	_, err := c.conn.Exec(ctx, "begin; "+localSettingsSQL(lockTimeout))
 	if err == nil {
 		err = c.conn.QueryRow(ctx, "explain (analyze, buffers, format json) "+query.SQL, query.Args...).Scan(&text)
 	}
@@ -136,11 +136,15 @@ func countedScanner(t *testing.T, table *table) (*Scanner, *bufferCounter) {
 		t.Fatal(err)
 	}
 	config.ConnConfig.Tracer = counter
-	s, err := New(t.Context(), config, defaults())
+	db, err := OpenDatabase(t.Context(), config, DatabaseOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Close)
+	t.Cleanup(db.Close)
+	s, err := New(db, defaults())
+	if err != nil {
+		t.Fatal(err)
+	}
 	s.maxCounted = 300
 	for field, text := range reflect.ValueOf(*s.statements).Fields() {
 		numbered, _, _ := pgx.NamedArgs{}.RewriteQuery(t.Context(), nil, text.String(), nil)

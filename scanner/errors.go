@@ -30,6 +30,9 @@ func isOutage(err error) bool {
 // some poolers set only Severity.
 func severity(pg *pgconn.PgError) string { return cmp.Or(pg.SeverityUnlocalized, pg.Severity) }
 
+// errTableLocked explains why a statement has timed out.
+var errTableLocked = errors.New("another session has locked the table (see pg_locks)")
+
 // errUnchanged means that a statement succeeded, but did not change an event that it should have changed.
 var errUnchanged = &pgconn.PgError{
 	Severity: "ERROR", Code: "27000", // triggered_data_change_violation

@@ -25,7 +25,7 @@ func (s *Scanner) RenewLeases(ctx context.Context, events []ClaimedEvent) error 
 			ids[i], claimIDs[i] = pgUUID(e.ID), pgUUID(e.ClaimID)
 		}
 		_, err := exec(ctx, s.query, s.statements.RenewLeases,
-			namedArgs{"event_ids": ids, "claim_ids": claimIDs, "lease": s.opts.Lease, "claimed_by": s.presence.claimedBy()})
+			namedArgs{"event_ids": ids, "claim_ids": claimIDs, "lease": s.opts.Lease, "claimed_by": s.db.presence.claimedBy()})
 		return err
 	}, ignore)
 	if err != nil {

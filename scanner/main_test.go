@@ -59,17 +59,23 @@ func defaults() Options {
 	return Options{MaxEventBytes: 512 << 20, Schema: "outbox", Lease: time.Minute, MaxAttempts: 20, Retention: 72 * time.Hour}
 }
 
-func (t *table) scanner(o Options) *Scanner {
+func (t *table) scanner(o Options) *Scanner { return t.scannerWith(DatabaseOptions{}, o) }
+
+func (t *table) scannerWith(dbOptions DatabaseOptions, o Options) *Scanner {
 	t.tb.Helper()
 	pool, err := connection.ParseDatabaseURL(t.url)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
-	s, err := New(t.tb.Context(), pool, o)
+	db, err := OpenDatabase(t.tb.Context(), pool, dbOptions)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
-	t.tb.Cleanup(s.Close)
+	t.tb.Cleanup(db.Close)
+	s, err := New(db, o)
+	if err != nil {
+		t.tb.Fatal(err)
+	}
 	return s
 }
 

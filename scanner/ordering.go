@@ -64,7 +64,7 @@ func (s *Scanner) MoveBookmarks(ctx context.Context) error {
 			keys = append(keys, key)
 		}
 	}
-	if len(keys) == 0 || s.searchFromStart.Load() { // the frontier may be that of another server
+	if len(keys) == 0 || !s.isFrontierValid() { // the frontier may be that of another server
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)

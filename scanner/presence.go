@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // presence is the state of the presence lock: a shared advisory lock that each direct session of a relay holds. PostgreSQL releases it when
@@ -28,19 +30,19 @@ func (p *presence) claimedBy() int32 {
 }
 
 // LockPresence shows other relays that this one is alive, for as long as conn is open. conn must not lead to a pooler in transaction mode.
-// The Scanner calls it for the direct connections of its own pool.
-func (s *Scanner) LockPresence(ctx context.Context, conn *pgx.Conn) error {
+// The Database calls it for the direct connections of its own pool.
+func (d *Database) LockPresence(ctx context.Context, conn *pgx.Conn) error {
 	var now time.Time
 	var wasAbsent bool
-	p := &s.presence
+	p := &d.presence
 	wasLocked := p.wasLocked.Load()
-	err := conn.QueryRow(ctx, s.statements.LockPresence, pgx.QueryExecModeCacheDescribe, namedArgs{"relay_number": p.number}).Scan(&now, &wasAbsent, nil)
+	err := conn.QueryRow(ctx, sql.ForDatabase().LockPresence, pgx.QueryExecModeCacheDescribe, namedArgs{"relay_number": p.number}).Scan(&now, &wasAbsent, nil)
 	if err != nil {
 		return fmt.Errorf("taking the lock that shows that this relay is alive: %w", err)
 	}
 	if wasLocked && wasAbsent {
 		p.reconnectedAt.Store(&now)
-		s.SearchFromStart() // behind a pooler this may be the only sign of a fail-over
+		d.epoch.Add(1) // behind a pooler this may be the only sign of a fail-over
 	}
 	p.wasLocked.Store(true)
 	p.lockedAt.Store(&now)

@@ -3,6 +3,7 @@ package scanner
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,29 +21,37 @@ type queryFunc = func(ctx context.Context, text string, args namedArgs, read fun
 // query executes a statement that skips locked rows. If the statement fails because another session has locked the whole table, as a
 // migration does, query repeats it until the lock is gone or ctx is done.
 func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	for {
-		if err := s.queryOnce(ctx, text, args, read); !isLockTimeout(err) || ctx.Err() != nil {
+	for wasLocked := false; ; wasLocked = true {
+		err := s.queryOnce(ctx, text, args, read)
+		if wasLocked && err != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", errTableLocked, ctx.Err())
+		}
+		if !isLockTimeout(err) {
 			return err
+		}
+		// If ctx ended during a statement, pgx would close the connection.
+		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < s.db.lockTimeout*3/2 {
+			<-ctx.Done()
 		}
 	}
 }
 
 // queryOnce executes a statement. If another session has locked one of the rows that the statement changes, queryOnce returns an error.
-// Behind a pooler, it also applies sessionSettings, in the same transaction and the same round trip.
 func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	conn, err := s.pool.Acquire(ctx) // first, because opening a connection may set behindPooler
-	if err != nil {
-		return err
-	}
-	defer conn.Release()
 	text, values, err := s.bind(ctx, text, args)
 	if err != nil {
 		return err
 	}
-	if s.behindPooler.Load() {
+	return s.Use(ctx, func(conn *pgx.Conn) error { return s.db.queryOn(ctx, conn, text, values, read) })
+}
+
+// queryOn executes a statement on conn. Behind a pooler, it also applies sessionSettings, in the same transaction and the same round trip.
+func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
+	began := time.Now()
+	if d.behindPooler.Load() {
 		batch := &pgx.Batch{}
 		batch.Queue("set transaction_isolation = 'read committed'") // must be the first statement; set_config can't set this
-		batch.Queue(localSettingsSQL)
+		batch.Queue(d.localSettingsSQL)
 		batch.Queue(text, values...).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
 		err = conn.SendBatch(ctx, batch).Close()
 	} else {
@@ -54,11 +63,11 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	// If the server has become a standby, it refuses to write, but keeps its connections. Close them, because new connections lead to the
 	// primary.
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
-		s.presence.readOnlyAt.Store(new(time.Now()))
-		s.pool.Reset()
+		d.presence.readOnlyAt.Store(new(time.Now()))
+		d.pool.Reset()
 	}
-	if conn.Conn().IsClosed() && ctx.Err() == nil {
-		s.pool.Reset() // the other connections are probably lost, too, and each would make another statement fail
+	if conn.IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout*2/3) {
+		d.pool.Reset() // the other connections are probably lost, too, and each would make another statement fail
 	}
 	return err
 }

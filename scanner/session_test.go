@@ -17,9 +17,7 @@ func TestSettingsForOthersDoNotReachAStatement(t *testing.T) {
 	}
 	const query = `select current_setting('transaction_isolation'), coalesce(current_setting('transaction_timeout', true), '0'), current_setting('enable_seqscan')`
 	for _, pooled := range []bool{false, true} {
-		o := defaults()
-		o.BehindPooler = pooled
-		s := table.scanner(o)
+		s := table.scannerWith(DatabaseOptions{BehindPooler: pooled}, defaults())
 		for range 2 {
 			var isolation, timeout, seqscan string
 			err := s.query(t.Context(), query, nil, func(rows pgx.Rows) error {

@@ -95,7 +95,7 @@ func (s *Scanner) TakeOver(ctx context.Context, expireLeases bool) (Takeover, er
 // findClaimed returns the claimed events of all relays. Behind a pooler it may find that this relay has lost its presence lock together
 // with its listener. Then it renews the relay's leases, which makes claimed_by negative, so that others do not take the relay for dead.
 func (s *Scanner) findClaimed(ctx context.Context) ([]claimedRow, error) {
-	f, lockedAt := s.sharedFrontier.Load(), s.presence.lockedAt.Load()
+	f, lockedAt := s.sharedFrontier.Load(), s.db.presence.lockedAt.Load()
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	claimed, err := queryAll(ctx, s.query, pgx.RowToStructByName[claimedRow], s.statements.FindClaimed,
@@ -105,14 +105,14 @@ func (s *Scanner) findClaimed(ctx context.Context) ([]claimedRow, error) {
 	}
 	var unprotected []ClaimedEvent
 	for i := range claimed {
-		if r := &claimed[i]; r.IsAbsent && r.RelayNumber == s.presence.number {
+		if r := &claimed[i]; r.IsAbsent && r.RelayNumber == s.db.presence.number {
 			r.IsAbsent, unprotected = false, append(unprotected, r.event())
 		}
 	}
 	if len(unprotected) == 0 {
 		return claimed, nil
 	}
-	s.presence.lockedAt.CompareAndSwap(lockedAt, nil) // unless a session has taken the lock meanwhile
+	s.db.presence.lockedAt.CompareAndSwap(lockedAt, nil) // unless a session has taken the lock meanwhile
 	return claimed, s.RenewLeases(ctx, unprotected)
 }
 
@@ -136,7 +136,7 @@ func (s *Scanner) selectAbandoned(claimed []claimedRow, expireLeases bool) (aban
 	})
 	for _, r := range claimed {
 		// An event that was marked after the search looks lost, too. take_over.sql leaves it alone, because its claim has ended.
-		r.isLost = r.RelayNumber == s.presence.number && !s.inFlight.contains(r.event())
+		r.isLost = r.RelayNumber == s.db.presence.number && !s.inFlight.contains(r.event())
 		hasDied := r.IsAbsent && now.Sub(s.absentSince[r.RelayNumber]) >= maxAbsence
 		if (r.isLost || hasDied || r.IsExpired && expireLeases) && len(abandoned) < maxTakenOver && !slices.Contains(skipIDs, r.ID) {
 			abandoned = append(abandoned, r)
@@ -153,11 +153,11 @@ func (s *Scanner) takeOverArgs(rows []claimedRow) namedArgs {
 		ids[i], claimIDs[i], expires[i], areLost[i] = r.ID, r.ClaimID, r.ClaimExpiresAt, r.isLost
 	}
 	var sinceReadOnly *time.Duration
-	if at := s.presence.readOnlyAt.Load(); at != nil {
+	if at := s.db.presence.readOnlyAt.Load(); at != nil {
 		sinceReadOnly = new(time.Since(*at))
 	}
 	return namedArgs{
 		"event_ids": ids, "claim_ids": claimIDs, "expires": expires, "are_lost": areLost,
-		"reconnected_at": s.presence.reconnectedAt.Load(), "since_read_only": sinceReadOnly, "max_attempts": s.opts.MaxAttempts,
+		"reconnected_at": s.db.presence.reconnectedAt.Load(), "since_read_only": sinceReadOnly, "max_attempts": s.opts.MaxAttempts,
 	}
 }

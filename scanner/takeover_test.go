@@ -84,18 +84,18 @@ func TestTakeoverAfterAReadOnlyOutageCostsNoAttempt(t *testing.T) {
 	table.insert(1, "attempts", "19", "lease_expiries", "1")
 	table.claimNew(stopped, plenty)
 	table.claimNew(survivor, plenty)
-	listener, err := survivor.pool.Acquire(t.Context()) // keeps the presence lock during the outage
+	listener, err := survivor.db.pool.Acquire(t.Context()) // keeps the presence lock during the outage
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Release()
 	alter := "alter database " + one[string](table, "select quote_ident(current_database())")
 	table.exec(alter + " set default_transaction_read_only = on")
-	survivor.pool.Reset()
+	survivor.db.pool.Reset()
 	if _, err := survivor.TakeOver(t.Context(), false); err == nil {
 		t.Fatal("the database is not read-only")
 	}
-	stopped.pool.Close()
+	stopped.db.pool.Close()
 	table.exec(alter + " reset default_transaction_read_only")
 	var result Takeover
 	table.eventually("it is taken over", func() bool {

@@ -3,6 +3,7 @@ package sql
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -11,18 +12,19 @@ import (
 // IsPattern reports whether a name stands for many schemas. In a pattern, * matches any text, and no other character is special.
 func IsPattern(schema string) bool { return strings.Contains(schema, "*") }
 
+// Matches reports whether a schema matches a pattern, or is equal to it.
+func Matches(pattern, schema string) bool {
+	return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString(schema)
+}
+
 // FindSchemas returns the sorted names of the schemas that match a pattern, whether they contain an outbox or not. It leaves out
 // PostgreSQL's own schemas, and names that an outbox can't have.
 func FindSchemas(ctx context.Context, conn *pgx.Conn, pattern string) ([]string, error) {
 	like := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`, "*", "%").Replace(pattern)
-	statement, err := files.ReadFile("statement/find_schemas.sql")
-	if err != nil {
-		return nil, fmt.Errorf("reading embedded SQL: %w", err)
-	}
 	var schemas []string
 	var name string
-	rows, _ := conn.Query(ctx, string(statement), pgx.StrictNamedArgs{"pattern": like})
-	_, err = pgx.ForEachRow(rows, []any{&name}, func() error {
+	rows, _ := conn.Query(ctx, ForDatabase().FindSchemas, pgx.StrictNamedArgs{"pattern": like})
+	_, err := pgx.ForEachRow(rows, []any{&name}, func() error {
 		if CheckSchemaName(name) == nil && !IsPattern(name) {
 			schemas = append(schemas, name)
 		}

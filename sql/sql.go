@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"text/template"
 	"unicode"
 	"unicode/utf8"
@@ -25,14 +26,30 @@ var files embed.FS
 // fragments contains the parts that several statements have in common. A statement includes one with {{template "filter.sql" .}}.
 var fragments = template.Must(template.ParseFS(files, "fragment/*.sql"))
 
-// render fills in a template of an SQL file with the data that templateData returns. name is the file's name, for error messages.
-func render(name, text string, data map[string]any) (string, error) {
+// parsed contains a *template.Template for the text of each SQL file that was rendered.
+var parsed sync.Map
+
+// parse returns the template for the text of an SQL file.
+func parse(name, text string) (*template.Template, error) {
+	if t, ok := parsed.Load(text); ok {
+		return t.(*template.Template), nil
+	}
 	t, err := fragments.Clone()
 	if err == nil {
 		t, err = t.New(name).Parse(text)
 	}
 	if err != nil {
-		return "", fmt.Errorf("parsing embedded SQL: %w", err)
+		return nil, fmt.Errorf("parsing embedded SQL: %w", err)
+	}
+	parsed.Store(text, t)
+	return t, nil
+}
+
+// render fills in a template of an SQL file with the data that templateData returns. name is the file's name, for error messages.
+func render(name, text string, data map[string]any) (string, error) {
+	t, err := parse(name, text)
+	if err != nil {
+		return "", err
 	}
 	var b bytes.Buffer
 	if err := t.Execute(&b, data); err != nil {
@@ -62,6 +79,7 @@ func templateData(schema string) map[string]any {
 	return map[string]any{
 		"clock_tolerance":          "3 seconds", // how far the clock of a producer may be ahead of the database's
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
+		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
 		"doorbell":                 DoorbellLockKey(schema),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
 		"schema_literal":           quoteLiteral(schema),
@@ -73,6 +91,9 @@ func templateData(schema string) map[string]any {
 		"sequence_literal":         quoteLiteral(pgx.Identifier{schema, "events_sequence_seq"}.Sanitize()),
 	}
 }
+
+// Channel is the channel of all notifications. A writer's payload is the schema of its outbox.
+const Channel = "outbox_relay"
 
 // presenceLockClass is the first key of the advisory locks that show which relays are alive. The second is the number of the relay.
 const presenceLockClass = 0x6f757462 // "outb"
@@ -86,7 +107,8 @@ func DoorbellLockKey(schema string) int64 {
 }
 
 // ApplicationName returns the application_name for the database sessions of a relay. instance is the relay's name, which is the last part.
-// The first part depends only on the schema, so other processes can find the relays of a schema.
+// The first part depends only on the schema, so other processes can find the relays of a schema. Sessions that many outboxes share have the
+// schema "*".
 func ApplicationName(schema, instance string) string {
 	sum := sha256.Sum256([]byte(schema))
 	return "outbox-relay " + hex.EncodeToString(sum[:4]) + " " + instance

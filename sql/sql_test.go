@@ -224,7 +224,7 @@ func TestDoorbell(t *testing.T) {
 		create function evil.pg_notify(text, text) returns void language plpgsql as $$ begin raise 'called'; end $$;
 		create function evil.pg_try_advisory_lock(bigint) returns bool language plpgsql as $$ begin raise 'called'; end $$;
 		create function evil.hashtextextended(text, bigint) returns bigint language plpgsql as $$ begin raise 'called'; end $$;`)
-	exec(t, relay, `listen outbox; listen "Other"`)
+	exec(t, relay, "listen "+sql.Channel)
 
 	ways := map[string]func(){
 		"insert":    func() { exec(t, writer, insert) },
@@ -248,18 +248,18 @@ func TestDoorbell(t *testing.T) {
 			}
 		},
 	}
-	heard := func() (channels []string) {
+	heard := func() (schemas []string) {
 		t.Helper()
-		exec(t, writer, "select pg_notify('outbox', 'up to here')")
+		exec(t, writer, "select pg_notify('outbox_relay', 'up to here')")
 		for {
 			n, err := relay.WaitForNotification(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 			if n.Payload == "up to here" {
-				return channels
+				return schemas
 			}
-			channels = append(channels, n.Channel+n.Payload)
+			schemas = append(schemas, n.Payload)
 		}
 	}
 	for name, write := range ways {

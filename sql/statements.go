@@ -3,8 +3,8 @@ package sql
 import (
 	"fmt"
 	"reflect"
-	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -17,7 +17,6 @@ type Statements struct {
 	ClaimDue         string
 	ClaimByID        string
 	FindClaimable    string
-	LockPresence     string
 	FindClaimed      string
 	TakeOver         string
 	RenewLeases      string
@@ -42,6 +41,23 @@ type Statements struct {
 
 // ForRelay returns the Statements for a schema.
 func ForRelay(schema string) (*Statements, error) { return load[Statements](templateData(schema)) }
+
+// DatabaseStatements contains the SQL statements that are the same for all schemas.
+type DatabaseStatements struct {
+	FindSchemas  string
+	LockPresence string
+	SetDoorbells string
+	Setup        string
+}
+
+// ForDatabase returns the DatabaseStatements. Do not change them.
+var ForDatabase = sync.OnceValue(func() *DatabaseStatements {
+	statements, err := load[DatabaseStatements](templateData(""))
+	if err != nil {
+		panic(err) // depends only on embedded files
+	}
+	return statements
+})
 
 // OperatorStatements contains the SQL statements with which people inspect and change events, through the commands and the HTTP API.
 type OperatorStatements struct {
@@ -76,7 +92,6 @@ func ForOperators(schema string) (*OperatorStatements, error) {
 
 // DoctorStatements contains the SQL statements with which `outbox-relay doctor` looks for problems.
 type DoctorStatements struct {
-	Setup            string
 	DoctorServer     string
 	DoctorTable      string
 	DoctorPrivileges string
@@ -104,7 +119,7 @@ func load[T any](data map[string]any) (*T, error) {
 		if err != nil {
 			return nil, fmt.Errorf("reading embedded SQL: %w", err)
 		}
-		rendered, err := render(name, commentLine.ReplaceAllString(string(text), ""), data)
+		rendered, err := render(name, removeComments(string(text)), data)
 		if err != nil {
 			return nil, err
 		}
@@ -113,8 +128,17 @@ func load[T any](data map[string]any) (*T, error) {
 	return &statements, nil
 }
 
-// commentLine matches a line that contains only a comment. These are removed, so that pg_stat_activity shows the statement itself.
-var commentLine = regexp.MustCompile(`(?m)^ *--.*\n`)
+// removeComments removes the lines that contain only a comment, so that pg_stat_activity shows the statement itself.
+func removeComments(text string) string {
+	var b strings.Builder
+	b.Grow(len(text))
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(strings.TrimLeft(line, " "), "--") {
+			b.WriteString(line)
+		}
+	}
+	return b.String()
+}
 
 // snakeCase turns ClaimNew into claim_new.
 func snakeCase(name string) string {

@@ -123,14 +123,14 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 		"timeline", `'[{"n": 7, "at": "2026-01-01T00:00:00Z", "outcome": "returned"}]'`)
 	sent := b.event("PUBLISHED", "claim_id", "gen_random_uuid()")
 	listener := b.connect()
-	if _, err := listener.Exec(t.Context(), `listen "o""ut'box"`); err != nil {
+	if _, err := listener.Exec(t.Context(), "listen outbox_relay"); err != nil {
 		t.Fatal(err)
 	}
 	results := b.redeliver(Selection{IDs: []uuid.UUID{dead, sent}}, ChangeOptions{Reason: "queue bound", OSUser: "ann"})
 	if got := errorTexts(results); !slices.Equal(got, []string{"done", "done"}) {
 		t.Errorf("%v", got)
 	}
-	if n, err := listener.WaitForNotification(t.Context()); err != nil || n.Payload != "" {
+	if n, err := listener.WaitForNotification(t.Context()); err != nil || n.Payload != `o"ut'box` {
 		t.Errorf("the bell: %v, %v", n, err)
 	}
 	for _, id := range []uuid.UUID{dead, sent} {

@@ -112,11 +112,15 @@ func (b *bench) relay() *scanner.Scanner {
 	if err != nil {
 		b.tb.Fatal(err)
 	}
-	relay, err := scanner.New(b.tb.Context(), pool, scanner.Options{Schema: b.schema, Retention: time.Hour})
+	db, err := scanner.OpenDatabase(b.tb.Context(), pool, scanner.DatabaseOptions{})
 	if err != nil {
 		b.tb.Fatal(err)
 	}
-	b.tb.Cleanup(relay.Close)
+	b.tb.Cleanup(db.Close)
+	relay, err := scanner.New(db, scanner.Options{Schema: b.schema, Retention: time.Hour})
+	if err != nil {
+		b.tb.Fatal(err)
+	}
 	return relay
 }
 

@@ -54,6 +54,7 @@ func (d *dispatcher) dispatch(ctx, drainCtx context.Context) {
 	for {
 		wake = d.awaitBroker(ctx, wake)
 		if d.window.isFull() {
+			d.window.grow()
 			wake = wakeUp{reason: ReasonBacklog}
 		}
 		limit, ok := d.window.awaitRoom(ctx, d.opts.BatchSize)
@@ -150,6 +151,9 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 // keys, the claim is divided into several batches, so that events with the same key can be sent one after another.
 func (d *dispatcher) publish(ctx, drainCtx context.Context, claim scanner.Claim, lane scanner.Lane, reason Reason) {
 	d.finished.add(claim.HeldKeys...)
+	if claim.More {
+		d.window.grow()
+	}
 	if len(claim.Events) == 0 {
 		return
 	}

@@ -34,7 +34,7 @@ func (d *dispatcher) recordActivity(wake wakeUp, claim scanner.Claim, state scan
 // idleJob returns the job that closes the gates while the relay is idle. It runs no statement.
 func (r *Relay) idleJob() periodic.Job {
 	activeAt, wasIdle := time.Now(), false
-	return periodic.Every(time.Second, func(context.Context) {
+	return periodic.EachSecond(func(context.Context) {
 		if r.wasActive.Swap(false) || !r.window.isEmpty() || !r.isHealthy() {
 			activeAt = time.Now()
 		}

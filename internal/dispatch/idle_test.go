@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -49,7 +47,7 @@ func TestIdleRelayIsSilentBetweenScans(t *testing.T) {
 		}
 		r := New(Options{
 			ScanInterval: time.Hour, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
-			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 		}, table, l, nil)
 		go r.Run(t.Context())
 		time.Sleep(10 * time.Second)

@@ -14,8 +14,8 @@ func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
 		r.scanJob(),
 		r.sweepJob(),
-		periodic.Every(time.Second, r.retryRefused),
-		periodic.Every(time.Second, func(context.Context) { r.eventLog.Flush() }),
+		periodic.EachSecond(r.retryRefused),
+		periodic.EachSecond(func(context.Context) { r.eventLog.Flush(); r.window.shrink() }),
 		{Delay: never, Wake: r.mayResume, Run: r.resumeEvents},
 		r.pruneJob(),
 		r.pruneBookmarksJob(),

@@ -38,7 +38,7 @@ func TestNoTakeoverWhileTheDatabaseIsReadOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease = time.Minute
 		f := &fakes{hasClaims: true}
-		r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.DiscardHandler)}, f.table(), f, nil)
+		r := New(Options{Lease: lease, Metrics: newTestMetrics(), Logger: slog.New(slog.DiscardHandler)}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go periodic.Run(ctx, append(r.jobs(), r.leaseJobs()...)...)
 		signal(r.mayHaveClaims)
@@ -73,7 +73,7 @@ func TestFailedTakeoversAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		f := &fakes{expireErr: errors.New("permission denied")}
-		r := New(Options{Lease: time.Minute, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f.table(), f, nil)
+		r := New(Options{Lease: time.Minute, Metrics: newTestMetrics(), Logger: slog.New(slog.NewTextHandler(&log, nil))}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		go periodic.Run(ctx, append(r.jobs(), r.leaseJobs()...)...)
 		signal(r.mayHaveClaims)
@@ -101,7 +101,7 @@ func TestEventWhoseLeaseWasLostIsNotCountedAsPublished(t *testing.T) {
 		for range 5 {
 			f.pending = append(f.pending, event.Event{ID: uuid.New()})
 		}
-		metrics := NewMetrics(prometheus.NewRegistry())
+		metrics := newTestMetrics()
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: metrics,

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -32,7 +31,7 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log bytes.Buffer
-			r := New(Options{Policy: policy, Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry())}, Table{}, nil, nil)
+			r := New(Options{Policy: policy, Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: newTestMetrics()}, Table{}, nil, nil)
 			for range 30 {
 				b := &batch{claim: claimed(10), reason: test.reason, confirmedAt: time.Now(), outcomes: make([]event.Outcome, 10)}
 				var marks []event.Mark

@@ -8,23 +8,52 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// Metrics are the Prometheus metrics of a relay. Their names and labels must not change, because dashboards and alerts use them.
+// Metrics are the Prometheus metrics of an outbox. Their names and labels must not change, because dashboards and alerts use them.
 type Metrics struct {
+	*Histograms
 	Published           prometheus.Counter
 	PublishFailures     *prometheus.CounterVec // its label "reason" is an event.Verdict
 	Dead                *prometheus.CounterVec // its label "reason" is an event.Verdict or lease_expired
 	Wakeups             *prometheus.CounterVec // its label "reason" is a Reason
 	EventsClaimed       *prometheus.CounterVec // its label "reason" is a Reason
 	MissedNotifications prometheus.Counter
-	DeliveryLag         *prometheus.HistogramVec // its label "reason" is a Reason
-	ConfirmSeconds      prometheus.Histogram
-	ClaimSeconds        prometheus.Histogram
 	LeaseLost           prometheus.Counter
 	InFlight            prometheus.Gauge
 }
 
+// Histograms are the metrics that all outboxes of a relay share, because they have about 250 series.
+type Histograms struct {
+	DeliveryLag    *prometheus.HistogramVec // its label "reason" is a Reason
+	ConfirmSeconds prometheus.Histogram
+	ClaimSeconds   prometheus.Histogram
+}
+
+// NewHistograms returns histograms that are registered with reg.
+func NewHistograms(reg prometheus.Registerer) *Histograms {
+	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
+		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
+		reg.MustRegister(h)
+		return h
+	}
+	h := &Histograms{
+		DeliveryLag: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "outbox_delivery_lag_seconds",
+			Help:    "Time from when an event could first be sent until its confirm, by the reason of the wake-up that found the event.",
+			Buckets: prometheus.ExponentialBucketsRange(0.0005, 1000, 24),
+		}, []string{"reason"}),
+		ClaimSeconds: histogram("outbox_claim_seconds", "Duration of one claim.", prometheus.ExponentialBucketsRange(0.0001, 10, 16)),
+		ConfirmSeconds: histogram("outbox_confirm_seconds", "Time from sending the events of a claim until RabbitMQ had answered for all of them.",
+			prometheus.ExponentialBucketsRange(0.0001, 60, 18)),
+	}
+	reg.MustRegister(h.DeliveryLag)
+	for _, reason := range reasons {
+		h.DeliveryLag.WithLabelValues(string(reason))
+	}
+	return h
+}
+
 // NewMetrics returns metrics that are registered with reg. The counters for all possible label values exist from the start, and begin at 0.
-func NewMetrics(reg prometheus.Registerer) *Metrics {
+func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 		reg.MustRegister(c)
@@ -35,32 +64,19 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		reg.MustRegister(c)
 		return c
 	}
-	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
-		reg.MustRegister(h)
-		return h
-	}
 	m := &Metrics{
+		Histograms:          histograms,
 		Published:           counter("outbox_published_total", "Events confirmed by RabbitMQ and marked PUBLISHED."),
 		PublishFailures:     byReason("outbox_publish_failures_total", "Events that were not confirmed, by reason."),
 		Dead:                byReason("outbox_dead_total", "Events that became DEAD, by reason."),
 		Wakeups:             byReason("outbox_wakeups_total", "Wake-ups of the relay, by reason."),
 		EventsClaimed:       byReason("outbox_events_claimed_total", "Events claimed, by the reason of the wake-up that found them."),
 		MissedNotifications: counter("outbox_missed_notifications_total", "Events that the scan found although a notification should have come."),
-		DeliveryLag: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "outbox_delivery_lag_seconds",
-			Help:    "Time from when an event could first be sent until its confirm, by the reason of the wake-up that found the event.",
-			Buckets: prometheus.ExponentialBucketsRange(0.0005, 1000, 24),
-		}, []string{"reason"}),
-		ClaimSeconds: histogram("outbox_claim_seconds", "Duration of one claim.", prometheus.ExponentialBucketsRange(0.0001, 10, 16)),
-		ConfirmSeconds: histogram("outbox_confirm_seconds", "Time from sending the events of a claim until RabbitMQ had answered for all of them.",
-			prometheus.ExponentialBucketsRange(0.0001, 60, 18)),
-		LeaseLost: counter("outbox_lease_lost_total", "Events that another relay took over before their outcome was saved."),
-		InFlight:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
+		LeaseLost:           counter("outbox_lease_lost_total", "Events that another relay took over before their outcome was saved."),
+		InFlight:            prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
 	}
-	reg.MustRegister(m.InFlight, m.DeliveryLag)
+	reg.MustRegister(m.InFlight)
 	for _, reason := range reasons {
-		m.DeliveryLag.WithLabelValues(string(reason))
 		if reason != ReasonPoll && reason != ReasonBacklog && reason != ReasonBulk { // these polls are no wake-ups, because the relay was awake
 			m.Wakeups.WithLabelValues(string(reason))
 		}

@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
@@ -45,7 +43,7 @@ func TestEventsOfAKeyAreSentOneAfterAnother(t *testing.T) {
 		}}}
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
-			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 		}, b.table(), b, nil)
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
@@ -87,7 +85,7 @@ func TestAllEventsAreInFlightWhileSendingBlocks(t *testing.T) {
 		b := &blockingBroker{fakes{ready: opened(), verdict: event.Acked, pending: []event.Event{{Type: "none"}, {Type: "a1", OrderingKey: "a"}}}}
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
-			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 		}, b.table(), b, nil)
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan int, 1)

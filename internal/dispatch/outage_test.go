@@ -10,8 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
@@ -51,7 +49,7 @@ func TestReadyWithinASecondAfterAnOutage(t *testing.T) {
 			f := &fakes{ready: opened(), verdict: event.Acked, pending: make([]event.Event, 5), markErr: errors.New("refused")}
 			r := New(Options{
 				ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
-				Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+				Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 			}, f.table(), f, nil)
 			ctx, cancel := context.WithCancel(t.Context())
 			go r.Run(ctx)

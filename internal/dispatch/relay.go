@@ -113,6 +113,7 @@ type Options struct {
 	Grace            time.Duration // maximum time from the end of Run's context until Run returns
 	MaxInFlight      int           // maximum number of events in flight
 	MaxInFlightBytes int64         // maximum size of the payloads and headers in flight; a single event may be larger
+	Budget           *Budget       // lowers both limits if the process has many outboxes; otherwise nil
 	Logger           *slog.Logger
 	Metrics          *Metrics
 
@@ -190,6 +191,10 @@ func (r *Relay) Run(ctx context.Context) (unmarked int) {
 	markCtx, cancel := withGrace(ctx, r.opts.Grace)
 	defer cancel()
 
+	if r.opts.Budget != nil {
+		leave := r.window.join(r.opts.Budget)
+		defer leave()
+	}
 	dispatcher := newDispatcher(r)
 	inFlightCtx, allMarked := context.WithCancel(markCtx)
 	var goroutines sync.WaitGroup

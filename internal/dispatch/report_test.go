@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
@@ -22,7 +20,7 @@ func TestMissedNotificationsAreReported(t *testing.T) {
 		f := &fakes{ready: opened()}
 		r := New(Options{
 			ScanInterval: time.Second, Lease: time.Minute, Policy: Policy{ContinueAfterDead: true},
-			Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: newTestMetrics(),
 		}, f.table(), f, &fakeListener{})
 		r.table.SaveReport = func(context.Context, event.Report) error { return errors.New("no such table") }
 		reportJob := r.reportJob()
@@ -76,7 +74,7 @@ func TestPollsMoreOftenWhileTheListenerIsDown(t *testing.T) {
 			f := &fakes{ready: opened(), verdict: event.Acked}
 			r := New(Options{
 				ScanInterval: c.interval, BatchSize: 10, Lease: time.Minute, Grace: time.Second, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
-				Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: NewMetrics(prometheus.NewRegistry()),
+				Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: newTestMetrics(),
 			}, f.table(), f, listener)
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan int, 1)
@@ -125,7 +123,7 @@ func TestScanIntervalChangesWhileTheRelaySleeps(t *testing.T) {
 		f := &fakes{ready: opened()}
 		r := New(Options{
 			ScanInterval: 24 * time.Hour, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
-			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 		}, f.table(), f, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan int, 1)
@@ -153,7 +151,7 @@ func TestReasonIsThatOfTheLatestPoll(t *testing.T) {
 		f := &fakes{ready: opened(), pending: make([]event.Event, 25), verdict: event.Acked}
 		r := New(Options{
 			ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1,
-			Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 		}, f.table(), f, nil) // --wake=none
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan int, 1)

@@ -220,7 +220,7 @@ func run(t *testing.T, f *fakes) (stop func() (took time.Duration, unmarked int)
 	r := New(Options{
 		ScanInterval: time.Second, BatchSize: 10, Lease: time.Minute, Grace: 20 * time.Second, Policy: policy,
 		MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
-		Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+		Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
 	}, f.table(), f, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	returned := make(chan int, 1)
@@ -261,7 +261,7 @@ func TestLostLeaseIsLoggedAfterAnOutageOfAnyLength(t *testing.T) {
 			var log strings.Builder
 			f := &fakes{markErr: errors.New("away"), lost: 1}
 			r := New(Options{
-				Lease: time.Minute, Policy: policy, Metrics: NewMetrics(prometheus.NewRegistry()),
+				Lease: time.Minute, Policy: policy, Metrics: newTestMetrics(),
 				Logger: slog.New(slog.NewTextHandler(&log, nil)),
 			}, f.table(), f, nil)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -314,7 +314,7 @@ func TestClaimTimeoutDependsOnTheLease(t *testing.T) {
 	for lease, want := range map[time.Duration]time.Duration{time.Minute: 15 * time.Second, 20 * time.Minute: 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakes{frozen: true}
-			r := New(Options{Lease: lease, Metrics: NewMetrics(prometheus.NewRegistry())}, f.table(), f, nil)
+			r := New(Options{Lease: lease, Metrics: newTestMetrics()}, f.table(), f, nil)
 			began := time.Now()
 			_, _, err := newDispatcher(r).claimNew(t.Context(), false, scanner.Limit{})
 			if took := time.Since(began); took != want || err == nil || !strings.Contains(err.Error(), "--lease") {
@@ -381,4 +381,8 @@ func TestStopWaitsForConfirmsAndThenHandsBack(t *testing.T) {
 			}
 		}
 	})
+}
+
+func newTestMetrics() *Metrics {
+	return NewMetrics(prometheus.NewRegistry(), NewHistograms(prometheus.NewRegistry()))
 }

@@ -17,7 +17,7 @@ import (
 func tracedRelay(trace func(event.Attempt) string) *Relay {
 	f := &fakes{ready: opened()}
 	return New(Options{
-		Policy: policy, MaxInFlight: 1, Logger: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()), Trace: trace,
+		Policy: policy, MaxInFlight: 1, Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(), Trace: trace,
 	}, f.table(), f, nil)
 }
 

@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
@@ -32,7 +30,7 @@ func TestHowASleepEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		listener := &lockedListener{rung: make(chan struct{}, 1)}
 		f := &fakes{ready: opened(), verdict: event.Acked}
-		metrics := NewMetrics(prometheus.NewRegistry())
+		metrics := newTestMetrics()
 		r := New(Options{
 			ScanInterval: time.Minute, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
 			Logger: slog.New(slog.DiscardHandler), Metrics: metrics,

@@ -24,15 +24,16 @@ type batch struct {
 
 // window limits the number of events in flight, and the size of their payloads and headers. Any goroutine may call its methods.
 type window struct {
-	maxEvents int   // maximum number of events in flight
-	maxBytes  int64 // maximum size of their payloads and headers; a single event may be larger
+	mu        sync.Mutex
+	maxEvents int    // maximum number of events in flight
+	maxBytes  int64  // maximum size of their payloads and headers; a single event may be larger
+	share     *share // nil if the limits never change
 
-	mu      sync.Mutex
 	events  int                            // number of events in flight
 	bytes   int64                          // size of their payloads and headers
 	batches map[*batch]struct{}            // the batches in flight
 	byLane  map[scanner.Lane]scanner.Limit // number and size of the events in flight from each lane
-	removed chan struct{}                  // receives a value after a batch was removed
+	removed chan struct{}                  // receives a value after a batch was removed, or the limits have changed
 }
 
 func newWindow(maxEvents int, maxBytes int64) *window {
@@ -60,11 +61,11 @@ const laneShare = 5
 // roomInLane returns the limit for the next claim in a lane. That is half of its share, so that one half can be claimed while RabbitMQ
 // confirms the other. ok is false if there is less room.
 func (w *window) roomInLane(lane scanner.Lane) (limit scanner.Limit, ok bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if lane == scanner.ClaimLane {
 		return scanner.Limit{Events: w.maxEvents, Bytes: w.maxBytes}, true
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	half := scanner.Limit{Events: max(w.maxEvents/laneShare/2, 1), Bytes: max(w.maxBytes/laneShare/2, 1)}
 	return half, w.byLane[lane].Events <= half.Events && w.byLane[lane].Bytes <= half.Bytes
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 
@@ -48,7 +49,7 @@ type Database interface {
 	SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults
 }
 
-// setupRow describes the set-up of the database for one database role. It is a row that the statement DoctorStatements.Setup returns.
+// setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
 	Role              string
 	MissingPrivileges []string // privileges that a relay needs and the role lacks
@@ -80,18 +81,17 @@ func newBatch(db Database) *pgx.Batch {
 	return batch
 }
 
+// grants parses the grants only once, because a relay checks the set-up of each outbox every few seconds.
+var grants = sync.OnceValue(sql.Grants)
+
 // CheckSetup checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
 // relays, the sequence, and the notification queue. It executes one cheap statement, so that relays can repeat the check every few seconds.
 //
 // roles are the database roles of relays. If roles is empty, CheckSetup checks the current role. relaysListen says whether relays listen
 // for notifications. If the schema does not exist, there are no findings.
 func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
-	statements, err := sql.ForDoctor(schema)
-	if err != nil {
-		return nil, err
-	}
 	var privileges, kinds, objects []string
-	for _, g := range sql.Grants() {
+	for _, g := range grants() {
 		if g.Role == "outbox_relay" {
 			privileges, kinds, objects = append(privileges, g.Privilege), append(kinds, g.Kind), append(objects, g.Object)
 		}
@@ -99,11 +99,11 @@ func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bo
 	var rows []setupRow
 	batch := newBatch(db)
 	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects}
-	batch.Queue(statements.Setup, args).Query(func(result pgx.Rows) (err error) {
+	batch.Queue(sql.ForDatabase().Setup, args).Query(func(result pgx.Rows) (err error) {
 		rows, err = pgx.CollectRows(result, pgx.RowToStructByName[setupRow])
 		return err
 	})
-	err = db.SendBatch(ctx, batch).Close()
+	err := db.SendBatch(ctx, batch).Close()
 	if err != nil && ctx.Err() != nil {
 		err = ctx.Err() // after a timeout, pgx sometimes says only that the connection is closed
 	}

@@ -29,6 +29,14 @@ func Every(interval time.Duration, run func(context.Context)) Job {
 	}}
 }
 
+// EachSecond returns a job that calls run at each full second, so that many such jobs wake the process only once.
+func EachSecond(run func(context.Context)) Job {
+	return Job{Delay: time.Second, Run: func(ctx context.Context) time.Duration {
+		run(ctx)
+		return time.Second - time.Duration(time.Now().Nanosecond())
+	}}
+}
+
 // Run repeats the jobs until ctx is done, and returns when all have ended. Each job has a goroutine, so a slow one delays no other.
 func Run(ctx context.Context, jobs ...Job) {
 	var goroutines sync.WaitGroup

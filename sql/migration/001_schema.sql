@@ -235,7 +235,7 @@ create trigger events_follow_status after update of status, published_at on {{.s
 create function {{.schema}}.ring() returns trigger language plpgsql as $$
 begin
   if pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25 then
-    perform pg_catalog.pg_notify(tg_table_schema, '');
+    perform pg_catalog.pg_notify('outbox_relay', tg_table_schema);
   end if;
   return null;
 end $$;
@@ -524,7 +524,7 @@ end $$;
 
 -- Notifies the relays at the commit, as the trigger events_doorbell does for inserts.
 create function {{.schema}}.wake_relays() returns void language sql
-as $$ select pg_notify({{.schema_literal}}, '') where pg_notification_queue_usage() < 0.25 $$;
+as $$ select pg_notify('outbox_relay', {{.schema_literal}}) where pg_notification_queue_usage() < 0.25 $$;
 
 -- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
 -- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0

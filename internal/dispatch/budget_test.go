@@ -1,0 +1,33 @@
+package dispatch
+
+import "testing"
+
+// One outbox after another fills its window and gets stuck. Together they keep the limit, and the last still has room.
+func TestStuckOutboxesCannotUseUpTheBudget(t *testing.T) {
+	const total, outboxes = 64 << 20, 200
+	budget := NewBudget(total)
+	windows := make([]*window, outboxes)
+	for i := range windows {
+		windows[i] = newWindow(2000, total)
+		defer windows[i].join(budget)()
+	}
+	last := windows[outboxes-1]
+	var inFlight int64
+	for _, w := range windows {
+		w.grow()
+		w.bytes = w.maxBytes
+		inFlight += w.bytes
+		w.shrink()
+		w.shrink()
+	}
+	if inFlight > total+outboxes || last.maxEvents < 80 {
+		t.Errorf("%d bytes are in flight, and the last outbox has room for %d events", inFlight, last.maxEvents)
+	}
+	for _, w := range windows {
+		w.bytes = 0
+		w.shrink()
+	}
+	if last.grow(); last.maxEvents != 2000 {
+		t.Errorf("the only outbox with a backlog has room for %d events", last.maxEvents)
+	}
+}

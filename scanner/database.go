@@ -1,0 +1,120 @@
+package scanner
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// DatabaseOptions configure a Database.
+type DatabaseOptions struct {
+	BehindPooler bool // whether a pooler in transaction mode is between relay and server; pgbouncer is detected automatically
+	ManyOutboxes bool // whether the relay has many outboxes, so that connections have to be used sparingly and fairly
+}
+
+// Database is the connection pool that the Scanners of one database share. Any goroutine may call its methods.
+type Database struct {
+	pool     *pgxpool.Pool
+	sharing  *sharing // nil unless the relay has many outboxes
+	presence presence
+
+	lockTimeout      time.Duration // how long a statement waits for another session's lock
+	localSettingsSQL string        // a statement that applies the session's settings to the current transaction only
+
+	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
+	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
+
+	statsResetTime atomic.Value // when PostgreSQL last reset its statistics, as text; it changes if the server crashes or is replaced
+	epoch          atomic.Int64 // grows whenever the server may have lost writes, which makes all frontiers invalid
+}
+
+// MinConns is the default and minimum size of the connection pool. Three tasks use it all the time: claims, marks and releases. The rest is for
+// renewals, takeovers and about a dozen other jobs, which run one statement at a time, and rarely together. No connection is reserved: if
+// all are in use, statements wait in the order of their arrival.
+const MinConns = 8
+
+// OpenDatabase returns a Database, which connects when it is first used. Call Close to close it.
+func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts DatabaseOptions) (d *Database, err error) {
+	d = &Database{lockTimeout: lockTimeout}
+	d.presence.number = 1 + rand.Int32N(math.MaxInt32)
+	d.behindPooler.Store(opts.BehindPooler)
+	poolConfig = poolConfig.Copy()
+	if poolConfig.MaxConns < MinConns || int(poolConfig.MaxConns) == runtime.NumCPU() { // pgx's default on a large machine
+		poolConfig.MaxConns = MinConns
+	}
+	if opts.ManyOutboxes {
+		d.sharing, d.lockTimeout = newSharing(int(poolConfig.MaxConns)), sharedLockTimeout
+		poolConfig.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
+		poolConfig.ConnConfig.DescriptionCacheCapacity *= sharedCacheFactor
+	}
+	d.localSettingsSQL = localSettingsSQL(d.lockTimeout)
+	// Do not ping the server before each statement, because that would double the number of round trips.
+	poolConfig.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	beforeConnect := poolConfig.BeforeConnect
+	poolConfig.BeforeConnect = func(ctx context.Context, connConfig *pgx.ConnConfig) error {
+		if d.behindPooler.Load() { // which does not support prepared statements
+			connConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+		}
+		if beforeConnect != nil {
+			return beforeConnect(ctx, connConfig)
+		}
+		return nil
+	}
+	poolConfig.AfterConnect = d.inspectServer
+	// If inspectServer has closed the connection, the pool opens another one.
+	poolConfig.PrepareConn = func(_ context.Context, conn *pgx.Conn) (bool, error) { return !conn.IsClosed(), nil }
+	if d.pool, err = pgxpool.NewWithConfig(ctx, poolConfig); err != nil {
+		return nil, fmt.Errorf("preparing connections to PostgreSQL: %w", err)
+	}
+	return d, nil
+}
+
+// BehindPooler reports whether the connections so far have led through a pooler in transaction mode.
+func (d *Database) BehindPooler() bool { return d.behindPooler.Load() }
+
+// Close closes the connection pool.
+func (d *Database) Close() { ClosePool(d.pool) }
+
+// closeTimeout is the time that ClosePool waits for the server to close its side of the connections.
+const closeTimeout = time.Second
+
+// ClosePool closes the connections of a pool. If the server does not answer, ClosePool returns after closeTimeout. The pool's own Close
+// would wait for 15 seconds.
+func ClosePool(pool *pgxpool.Pool) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		pool.Close()
+	}()
+	select {
+	case <-done:
+	case <-time.After(closeTimeout):
+	}
+}
+
+// Use calls use with a connection, and returns its error. For statements on the tables of an outbox call [Scanner.Use] instead.
+func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
+	if d.sharing != nil {
+		return d.sharing.use(ctx, d.pool, use)
+	}
+	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return use(conn.Conn()) })
+}
+
+// Notify sends a notification to the sessions that listen on channel.
+func (d *Database) Notify(ctx context.Context, channel, payload string) error {
+	err := d.Use(ctx, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "select pg_catalog.pg_notify($1, $2)", channel, payload)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("sending a notification: %w", err)
+	}
+	return nil
+}
