@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,13 +22,17 @@ const (
 var liveEvents = stream{rate: 100, writers: 4}
 
 // day measures the latency of live events, alone and beside each disturbance and crowd.
-func day(ctx context.Context, b *bench) error {
+func day(ctx context.Context, b *bench) (err error) {
+	if b.plotFile != "" {
+		defer func() { err = errors.Join(err, os.WriteFile(b.plotFile, b.plot.svg(), 0o600)) }()
+	}
 	return b.eachRound(ctx, func(ctx context.Context) error {
 		alone, err := b.measureDay(ctx, disturbance{name: "undisturbed"}, b.scaledDuration(baselineDuration))
 		if err != nil {
 			return err
 		}
 		b.report.addLatency("undisturbed, live events", alone.live.lags, nil, latencyGoals{})
+		b.plot.add("undisturbed", alone.live.lags)
 		for _, d := range disturbances {
 			if !b.parts.MatchString(d.name) {
 				continue
@@ -82,6 +87,7 @@ func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayR
 			b.report.addLatency(name+", own events against control", load, control.load.lags, latencyGoals{})
 		}
 	}
+	b.plot.add(d.name, r.live.lags)
 	addLatencies(d.name, r.live.lags, r.load.lags)
 	if b.duration >= time.Minute {
 		addLatencies(d.name+", last fifth", r.live.lastFifth(), r.load.lastFifth())

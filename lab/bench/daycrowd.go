@@ -30,6 +30,7 @@ func (b *bench) reportCrowd(ctx context.Context, c crowd, undisturbed dayResult)
 	if err != nil {
 		return err
 	}
+	b.plot.add(c.name, r.during.lags)
 	p99 := atMost(100)
 	if c.system == (riverJobs{}) {
 		p99 = noGoal

@@ -50,6 +50,8 @@ var scenarios = []scenario{
 	{"churn", churn},
 	{"disk", disk},
 	{"day", day},
+	{"tenants", tenants},
+	{"shards", shards},
 	{"peers", peers},
 	{"compare", compare},
 }
@@ -73,6 +75,7 @@ func run() int {
 	flag.DurationVar(&b.duration, "duration", 30*time.Second, "how long each disturbance of the scenario day lasts")
 	flag.StringVar(&b.relay, "relay", "", "outbox-relay program to measure; default: built from the module beside this one")
 	flag.StringVar(&b.against, "against", "", "another outbox-relay program: only scenario compare, which sets the two side by side")
+	flag.StringVar(&b.plotFile, "plot", "", "SVG file to which the scenario day draws its latencies")
 	flag.Usage = func() {
 		fmt.Fprintf(flag.CommandLine.Output(), "usage: bench [flags] [-- flags of outbox-relay run]\n\nscenarios: %s\n\n", names())
 		flag.PrintDefaults()
@@ -124,10 +127,12 @@ type bench struct {
 	relay      string
 	against    string
 	relayFlags []string
+	plotFile   string
 
 	stack  *stack.Stack
 	dir    string
 	report report
+	plot   plot
 	places int
 }
 

@@ -61,15 +61,18 @@ func readStat(pid int) ([]string, error) {
 }
 
 // peakMemory returns the peak resident memory of a process in MiB: VmHWM in /proc/PID/status (see proc(5)).
-func peakMemory(pid int) (float64, error) {
+func peakMemory(pid int) (float64, error) { return readMemory(pid, "VmHWM") }
+
+// readMemory returns a field of /proc/PID/status in MiB.
+func readMemory(pid int, field string) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	var kib float64
-	_, rest, _ := strings.Cut(string(text), "VmHWM:")
+	_, rest, _ := strings.Cut(string(text), field+":")
 	if _, err := fmt.Sscan(rest, &kib); err != nil {
-		return 0, fmt.Errorf("reading VmHWM of /proc/%d/status: %w", pid, err)
+		return 0, fmt.Errorf("reading %s of /proc/%d/status: %w", field, pid, err)
 	}
 	return kib / 1024, nil
 }

@@ -23,7 +23,8 @@ type stream struct {
 	keys    int // number of ordering keys, beginning with "key 0"; 0 means that events have none
 	burst   int // events in each transaction; 0 means 1
 
-	ownRoutingKeys bool // whether each event has a routing key of its own, which begins with its type
+	databaseURLs   []string // for each writer; nil means the database of the sandbox
+	ownRoutingKeys bool     // whether each event has a routing key of its own, which begins with its type
 }
 
 func (s stream) events(length time.Duration) int { return int(float64(s.rate) * length.Seconds()) }
@@ -39,7 +40,11 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range s.writers {
 		g.Go(func() error {
-			conn, err := pgx.Connect(ctx, sb.databaseURL)
+			url := sb.databaseURL
+			if s.databaseURLs != nil {
+				url = s.databaseURLs[i]
+			}
+			conn, err := pgx.Connect(ctx, url)
 			if err != nil {
 				return err
 			}
