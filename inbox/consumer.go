@@ -213,7 +213,8 @@ func (c *Consumer) pruneBatch(ctx context.Context) (deleted int64, err error) {
 		return 0, err
 	}
 	defer rollback(ctx, tx)
-	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("prune_inbox(make_interval(secs => $1))"), c.opts.Retention.Seconds()).Scan(&deleted)
+	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("prune_inbox($1, make_interval(secs => $2))"), c.opts.Name, c.opts.Retention.Seconds()).
+		Scan(&deleted)
 	if err != nil {
 		return 0, c.opts.Schema.explainError(err)
 	}

@@ -21,6 +21,7 @@ type Message struct {
 	original      *amqp.Delivery // as received from RabbitMQ, so that the consumer can acknowledge the message
 
 	EventID       uuid.UUID // the event's id; it is the same in each delivery of the event
+	Source        string    // name of the event's outbox; empty if the message has no header x-outbox
 	AggregateType string
 	AggregateID   string
 	Sequence      int64  // the event's number in the outbox, from 1; 0 if the message has no header x-outbox-sequence
@@ -57,6 +58,7 @@ func (o Outcome) String() string {
 func (o *Options) parseMessage(d *amqp.Delivery) (m *Message, err error) {
 	m = &Message{Delivery: *d, original: d}
 	m.Acknowledger = nil
+	m.Source, _ = d.Headers["x-outbox"].(string)
 	m.AggregateType, _ = d.Headers["x-outbox-aggregate-type"].(string)
 	m.AggregateID, _ = d.Headers["x-outbox-aggregate-id"].(string)
 	m.OrderingKey = orderingKey(d)

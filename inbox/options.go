@@ -77,7 +77,8 @@ type Options struct {
 	BackoffBase, BackoffMax time.Duration
 
 	// LatestOnly makes the consumer skip outdated events: if it has already handled a later event of the same aggregate, it acknowledges the
-	// event without calling Handle. The later event is the one with the higher number in the x-outbox-sequence header.
+	// event without calling Handle. The later event is the one with the higher number in the x-outbox-sequence header. Only events
+	// with the same Message.Source are compared.
 	//
 	// Use LatestOnly only if each event contains the whole state of its aggregate, and if producers lock the aggregate before they enqueue an
 	// event, so that its events are committed in the order of their numbers. The consumer can't detect that an event is missing, because all
@@ -88,7 +89,7 @@ type Options struct {
 	// docs/producers-and-consumers.md.
 	LatestOnly bool
 
-	// Retention is the age at which rows of the inbox are deleted, for all consumers in the schema; 0 keeps them for ever. If an event is
+	// Retention is the age at which the inbox rows with this consumer's Name are deleted; 0 keeps them for ever. If an event is
 	// delivered again after its row was deleted, it is handled again. So Retention must be longer than these three periods together: the
 	// relay's --retention (because operators can redeliver an event for that long), the longest outage, and the time that a message can stay
 	// in a queue or a dead-letter queue.

@@ -140,8 +140,8 @@ func (c *Consumer) addToInbox(ctx context.Context, tx pgx.Tx, m *Message) (Outco
 		return Handled, nil
 	}
 	latest := false
-	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("is_latest($1, $2, $3, $4)"), c.opts.Name, m.AggregateType, m.AggregateID, m.Sequence).
-		Scan(&latest)
+	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("is_latest($1, $2, $3, $4, $5)"),
+		c.opts.Name, m.Source, m.AggregateType, m.AggregateID, m.Sequence).Scan(&latest)
 	switch {
 	case hasSQLState(err, "22", "54", "08P01"): // 22: data exceptions; 54: limits; 08P01: a zero byte in a text, with the simple protocol
 		return 0, fmt.Errorf("%w: its aggregate can't be saved: %w", ErrPoison, err)

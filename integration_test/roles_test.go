@@ -77,12 +77,12 @@ func mayUseTheInboxAndNothingElse(t *testing.T, consumer string) {
 	defer func() { _ = conn.Close(context.Background()) }()
 	for _, allowed := range []string{
 		"select outbox.first_seen('billing', gen_random_uuid())",
-		"select outbox.is_latest('billing', 'order', '1', 1)",
-		"select outbox.is_latest('billing', 'order', '1', 2)",
+		"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
+		"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
 		"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 		"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 		"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
-		"select outbox.prune_inbox()",
+		"select outbox.prune_inbox('billing')",
 	} {
 		if _, err := conn.Exec(t.Context(), allowed); err != nil {
 			t.Errorf("a consumer's %s: %v", allowed, err)

@@ -76,12 +76,12 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 				"select outbox.enqueue('order', '1', 'order.placed', '{\"number\": 3}', available_at => '2000-01-01')",
 				"select outbox.enqueue('order', '1', 'nobody.wants', '{}')",
 				"select outbox.first_seen('billing', '0191e9a0-0000-7000-8000-000000000001')",
-				"select outbox.is_latest('billing', 'order', '1', 1)",
-				"select outbox.is_latest('billing', 'order', '1', 2)",
+				"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
+				"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
 				"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 				"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 				"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
-				"select outbox.prune_inbox()",
+				"select outbox.prune_inbox('billing')",
 			} {
 				if _, err := conn.Exec(t.Context(), call); err != nil {
 					t.Errorf("%s: %v", call, err)

@@ -98,7 +98,7 @@ func TestMoveFromPreReleaseSchema(t *testing.T) {
 	o.exec(steps[1][1])
 	o.pool.Reset() // because of its prepared statements
 	if o.count(`select count(*) from outbox_old.inbox where not outbox.first_seen('billing', event_id)
-		and not outbox.is_latest('billing', 'a', '1', 1) and outbox.count_failure('mail', event_id, 'no') = 2`) != 1 {
+		and not outbox.is_latest('billing', 'outbox', 'a', '1', 1) and outbox.count_failure('mail', event_id, 'no') = 2`) != 1 {
 		t.Error("the inbox was not copied")
 	}
 	o.exec("drop schema outbox_old cascade")

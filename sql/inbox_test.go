@@ -78,8 +78,22 @@ func TestIsLatest(t *testing.T) {
 		{"billing", "order", "1", 6, true},
 		{"billing", "order", "1", 5, false},
 	} {
-		got := one[bool](t, conn, "select outbox.is_latest($1, $2, $3, $4)", test.consumer, test.kind, test.id, test.sequence)
+		got := one[bool](t, conn, "select outbox.is_latest($1, 'shop', $2, $3, $4)", test.consumer, test.kind, test.id, test.sequence)
 		if got != test.latest {
+			t.Errorf("%+v: %v", test, got)
+		}
+	}
+}
+
+func TestIsLatestKeepsSourcesApart(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	for _, test := range []struct {
+		source   any
+		sequence int64
+		latest   bool
+	}{{"eu", 9, true}, {"us", 5, true}, {"eu", 6, false}, {"us", 6, true}, {nil, 2, true}, {"", 1, false}} {
+		if got := one[bool](t, conn, "select outbox.is_latest('billing', $1, 'order', '42', $2)", test.source, test.sequence); got != test.latest {
 			t.Errorf("%+v: %v", test, got)
 		}
 	}
@@ -109,21 +123,24 @@ func TestPruneInboxGoesBatchByBatchAndSparesTheYoung(t *testing.T) {
 	conn := migrated(t)
 	exec(t, conn, `
 		insert into outbox.inbox select 'billing', gen_random_uuid(), now() - n * interval '1 day' from generate_series(0, 99) n;
-		insert into outbox.inbox_sequences select 'billing', 'order', n, n, now() - n * interval '1 day' from generate_series(0, 49) n;
+		insert into outbox.inbox_sequences select 'billing', 'shop', 'order', n, n, now() - n * interval '1 day' from generate_series(0, 49) n;
 		insert into outbox.inbox_failures
 			select 'billing', gen_random_uuid(), 1, now() - n * interval '1 day', 'why' from generate_series(0, 39) n`)
+	if deleted := one[int](t, conn, "select outbox.prune_inbox('stock', interval '1 day')"); deleted != 0 {
+		t.Errorf("%d rows of another consumer were deleted", deleted)
+	}
 	const old = "select (select count(*) from outbox.inbox) || ' ' || (select count(*) from outbox.inbox_sequences) || ' ' || " +
 		"(select count(*) from outbox.inbox_failures)"
 	for _, step := range []struct {
 		deleted int
 		left    string
 	}{{60 + 19 + 9, "40 31 31"}, {9, "31 31 31"}, {0, "31 31 31"}} {
-		deleted := one[int](t, conn, "select outbox.prune_inbox(interval '30 days 1 minute', 60)")
+		deleted := one[int](t, conn, "select outbox.prune_inbox('billing', interval '30 days 1 minute', 60)")
 		if left := one[string](t, conn, old); deleted != step.deleted || left != step.left {
 			t.Errorf("deleted %d, left %s; want %+v", deleted, left, step)
 		}
 	}
-	if deleted := one[int](t, conn, "select outbox.prune_inbox()"); deleted != 3 {
+	if deleted := one[int](t, conn, "select outbox.prune_inbox('billing')"); deleted != 3 {
 		t.Errorf("by default 30 days, but %d were deleted", deleted)
 	}
 }

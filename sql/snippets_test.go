@@ -47,7 +47,7 @@ func TestSnippets(t *testing.T) {
 		kind, _, _ := strings.Cut(name, " ")
 		exec(t, conn, `drop table if exists orders, invoices; create table orders (id text primary key, total integer);
 			create table invoices (order_id text, total integer); truncate outbox.events, outbox.inbox, outbox.inbox_sequences;
-			insert into outbox.inbox_sequences values ('billing', 'order', '42', 42);
+			insert into outbox.inbox_sequences values ('billing', 'shop', 'order', '42', 42), ('billing', 'other', 'order', '42', 7);
 			insert into outbox.inbox values ('billing', gen_random_uuid(), now() - interval '61 days'), ('billing', gen_random_uuid(), now())`)
 		runSnippet(t, url, kind, snippets[name])
 		if strings.HasSuffix(name, " consume") { // the same message arrives again

@@ -192,7 +192,7 @@ type redeliveryRisks struct {
 	OvertakenID      *string    // one of these events
 	ForgottenCount   int        // number of events that consumers may handle again, because their inbox rows may be deleted
 	ForgottenID      *string    // one of these events
-	OldestInboxRowAt *time.Time // when the oldest row of the inbox table was inserted; nil if the table is empty
+	OldestInboxRowAt *time.Time // time of the oldest inbox row of the consumer with the shortest history; nil if the inbox is empty
 	SingleQueueCount int        // number of events that were redelivered to only one queue, and have not reached it
 	ExampleQueue     *string    // the queue of one of these events
 }
@@ -226,7 +226,7 @@ func (o *Outbox) redeliveryWarnings(ctx context.Context, s Selection, p *Preview
 			"already, such as %s: a consumer that relies on the order of events may replace newer data with older", risks.OvertakenCount, *risks.OvertakenID))
 	}
 	if risks.ForgottenCount > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d of them are older than the oldest row of the inbox table (%s), such as %s: "+
+		warnings = append(warnings, fmt.Sprintf("%d of them are older than the oldest row of the inbox table for some consumer (%s), such as %s: "+
 			"consumers that have handled them may not remember it, and handle them again",
 			risks.ForgottenCount, risks.OldestInboxRowAt.Format(time.RFC3339), *risks.ForgottenID))
 	}

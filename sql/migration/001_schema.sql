@@ -718,7 +718,7 @@ create table {{.schema}}.inbox (
 ) with (
   autovacuum_vacuum_insert_scale_factor = 0.05
 );
-create index inbox_processed_at on {{.schema}}.inbox (processed_at); -- used by prune_inbox
+create index inbox_processed_at on {{.schema}}.inbox (consumer, processed_at); -- used by prune_inbox
 comment on table {{.schema}}.inbox is 'events that a consumer has handled; must be kept for longer than any event can be redelivered';
 
 -- Returns true if the consumer has not handled the event yet, and records that it has. If the result is false, the consumer only has to
@@ -738,25 +738,26 @@ $$;
 -- The latest event of each aggregate that a consumer has handled, for consumers that drop an event if a later one was handled before.
 create table {{.schema}}.inbox_sequences (
   consumer       text        not null,
+  source         text        not null, -- name of the outbox, because each outbox has its own aggregates and its own sequence
   aggregate_type text        not null,
   aggregate_id   text        not null,
   sequence       bigint      not null,
   processed_at   timestamptz not null default now(),
-  constraint inbox_sequences_pkey primary key (consumer, aggregate_type, aggregate_id)
+  constraint inbox_sequences_pkey primary key (consumer, source, aggregate_type, aggregate_id)
 ) with (
   fillfactor = 80
 );
-create index inbox_sequences_processed_at on {{.schema}}.inbox_sequences (processed_at);
+create index inbox_sequences_processed_at on {{.schema}}.inbox_sequences (consumer, processed_at);
 comment on table {{.schema}}.inbox_sequences is 'the x-outbox-sequence of the latest event of each aggregate that a consumer has handled';
 
 -- Returns true if the consumer has handled no later event of the aggregate, and records this event as the latest. Other transactions that
--- call is_latest for the same aggregate wait until the caller's transaction has ended.
-create function {{.schema}}.is_latest(consumer text, aggregate_type text, aggregate_id text, sequence bigint) returns boolean
+-- call is_latest for the same aggregate wait until the caller's transaction has ended. source is the message's header x-outbox; null means ''.
+create function {{.schema}}.is_latest(consumer text, source text, aggregate_type text, aggregate_id text, sequence bigint) returns boolean
 language sql volatile
 as $$
   with new as (
-    insert into {{.schema}}.inbox_sequences as s (consumer, aggregate_type, aggregate_id, sequence)
-    values (is_latest.consumer, is_latest.aggregate_type, is_latest.aggregate_id, is_latest.sequence)
+    insert into {{.schema}}.inbox_sequences as s (consumer, source, aggregate_type, aggregate_id, sequence)
+    values (is_latest.consumer, coalesce(is_latest.source, ''), is_latest.aggregate_type, is_latest.aggregate_id, is_latest.sequence)
     on conflict on constraint inbox_sequences_pkey do update set sequence = excluded.sequence, processed_at = pg_catalog.now()
       where s.sequence operator(pg_catalog.<) excluded.sequence
     returning 1)
@@ -794,22 +795,24 @@ as $$
   where f.consumer = forget_failures.consumer and f.event_id = forget_failures.event_id
 $$;
 
--- Deletes rows that are older than the parameter older_than, and returns their number. It deletes at most at_most rows from each table.
--- Call it again until it returns 0, each time in a transaction of its own.
-create function {{.schema}}.prune_inbox(older_than interval default '30 days', at_most integer default 10000) returns bigint
+-- Deletes the consumer's rows that are older than the parameter older_than, and returns their number. It deletes at most at_most rows from
+-- each table. Call it again until it returns 0, each time in a transaction of its own.
+create function {{.schema}}.prune_inbox(consumer text, older_than interval default '30 days', at_most integer default 10000) returns bigint
 language sql volatile set search_path = pg_catalog, pg_temp
 as $$
   with handled as (
     delete from {{.schema}}.inbox where ctid = any (array(
-      select ctid from {{.schema}}.inbox where processed_at < now() - older_than order by processed_at limit at_most))
+      select ctid from {{.schema}}.inbox i
+      where i.consumer = prune_inbox.consumer and processed_at < now() - older_than order by processed_at limit at_most))
     returning 1),
   sequences as (
     delete from {{.schema}}.inbox_sequences where processed_at < now() - older_than and ctid = any (array(
-      select ctid from {{.schema}}.inbox_sequences where processed_at < now() - older_than order by processed_at limit at_most))
+      select ctid from {{.schema}}.inbox_sequences s
+      where s.consumer = prune_inbox.consumer and processed_at < now() - older_than order by processed_at limit at_most))
     returning 1),
   failures as (
     delete from {{.schema}}.inbox_failures where failed_at < now() - older_than and ctid = any (array(
-      select ctid from {{.schema}}.inbox_failures where failed_at < now() - older_than limit at_most))
+      select ctid from {{.schema}}.inbox_failures f where f.consumer = prune_inbox.consumer and failed_at < now() - older_than limit at_most))
     returning 1)
   select (select count(*) from handled) + (select count(*) from sequences) + (select count(*) from failures)
 $$;

@@ -3,8 +3,8 @@
 --   @event_ids    the events
 --   @max_later    maximum number of later events to compare them with
 -- An event is out of order if a later event of the same aggregate is already PUBLISHED. It may be handled twice if it was sent before the
--- oldest row of the inbox table was written. Returns one row (admin.redeliveryRisks).
-with given as materialized (
+-- oldest inbox row of some consumer was written, since each has its own retention. Returns one row (admin.redeliveryRisks).
+with recursive given as materialized (
   select e.id, e.sequence, e.aggregate_type, e.aggregate_id, coalesce(e.published_at, e.created_at) as handled_at,
          e.published_at is not null or e.last_error is not null as sent,
          case when e.status in ('FAILED', 'DEAD') then e.redeliver_to_queue end as queue
@@ -22,8 +22,13 @@ with given as materialized (
   join (select aggregate_type, aggregate_id, max(sequence) as sequence
         from later where published_at is not null group by 1, 2) l
     on l.aggregate_type = g.aggregate_type and l.aggregate_id = g.aggregate_id and l.sequence > g.sequence
+), oldest_rows as ( -- reads one index entry for each consumer
+  (select i.consumer, i.processed_at from {{.schema}}.inbox i order by 1, 2 limit 1)
+  union all
+  select n.consumer, n.processed_at
+  from oldest_rows o, lateral (select i.consumer, i.processed_at from {{.schema}}.inbox i where i.consumer > o.consumer order by 1, 2 limit 1) n
 ), inbox as (
-  select min(processed_at) as oldest from {{.schema}}.inbox
+  select max(processed_at) as oldest from oldest_rows
 ), forgotten as (
   select g.id from given g, inbox i where g.sent and g.handled_at < i.oldest
 )
