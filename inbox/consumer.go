@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/inbox/internal/throttle"
@@ -22,18 +23,25 @@ import (
 // a failed attempt. But if the connection to the database is lost again and again while the same event is handled, or if the event's queries
 // time out again and again, the event is probably the cause, so the attempts count as failed.
 //
-// Failed attempts are counted in the inbox_failures table, so that the count survives restarts. If an event kills the whole process, the
-// consumer can't count the attempt. A quorum queue counts it instead, and needs a dead-letter exchange for this case (see Options.Queue).
+// An event that waits for a retry occupies no worker, only a place in Options.Prefetch. Failed attempts are counted in the inbox_failures
+// table, so that the count survives restarts. If an event kills the whole process, the consumer finds it by handling it alone after the
+// restart, and gives it up after at most four crashes.
 //
-// Events with the same ordering key are handled one after another, in the order in which the relay published them, if the queue has a
-// single active consumer (see Options.Queue). While an event is retried, later events with its key wait, and the other workers handle
-// events with other keys. If the event is given up, the consumer handles the next event with its key.
+// Events with the same source and ordering key are handled one after another, in the order in which the relay published them, if the queue
+// has a single active consumer (see Options.Queue). While an event is retried, later events with its key wait, and events with other keys
+// go on. If the event is given up, the consumer handles the next event with its key.
 type Consumer struct {
-	opts Options
+	opts      Options
+	processID uuid.UUID    // identifies this consumer's rows in the table inbox_attempts
+	abandoned atomic.Int64 // number of calls of Handle that have ignored their timeout, and are still running
+
 	// The throttles are never reset, so that many short outages cause only one line a minute. The end of an outage is logged only if the
 	// outage was.
 	connectionOutage     throttle.Throttle // RabbitMQ can't be reached
 	handlingOutage       throttle.Throttle // no events can be handled, because the database or another service is down
+	deadLetterOutage     throttle.Throttle // the dead-letter exchange does not accept a message
+	prefetchFull         throttle.Throttle // all prefetched messages wait for a retry
+	manyDeliveries       throttle.Throttle // a message is close to the default delivery limit
 	loggedConnected      atomic.Bool       // whether the last line about RabbitMQ says that there is a connection
 	loggedHandlingOutage atomic.Bool       // whether the last line about handling says that there is an outage
 }
@@ -44,7 +52,7 @@ func New(o Options) (*Consumer, error) {
 		return nil, fmt.Errorf("inbox.Options: %w", err)
 	}
 	o.Logger = o.Logger.With("consumer", o.Name, "queue", o.Queue)
-	return &Consumer{opts: o}, nil
+	return &Consumer{opts: o, processID: uuid.New()}, nil
 }
 
 const (
@@ -62,82 +70,46 @@ const (
 )
 
 // Run handles messages until ctx is done. Then it takes no more messages, finishes and acknowledges those that it is handling, and returns
-// nil. Run starts as many goroutines as Options.Workers says, and one that deletes old rows if Options.Retention is positive. All of them
-// have ended when Run returns.
+// nil. Run starts up to one goroutine for each prefetched message, one for each call of Handle, and one that deletes old rows. All of them
+// have ended when Run returns nil.
+//
+// Run returns an error if the queue is a stream. It also returns an error if calls of Handle do not return (see Options.Timeout): when as
+// many as Options.Workers were given up, and otherwise when ctx is done. End the process then, because nothing else can stop these calls.
+// Do not wait for the pool's Close, because they still hold connections.
 func (c *Consumer) Run(ctx context.Context) error {
 	var pruning waitGroup
+	defer pruning.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	if c.opts.Retention > 0 {
 		pruning.Go(func() { c.prune(ctx) })
 	}
-	defer pruning.Wait()
+	prefetch := c.initialPrefetch(ctx)
 	for try := 0; ctx.Err() == nil; try++ {
 		startedAt := time.Now()
-		err := c.runSession(ctx, c.opts.AMQPURLs[try%len(c.opts.AMQPURLs)])
+		err := c.newSession(c.opts.AMQPURLs[try%len(c.opts.AMQPURLs)], prefetch).run(ctx)
 		if time.Since(startedAt) > stableSessionAge {
 			try = 0
 		}
-		if ctx.Err() != nil {
-			break
-		}
-		if c.connectionOutage.Allow() {
+		switch {
+		case ctx.Err() != nil:
+		case errors.Is(err, errStream):
+			return err
+		case errors.Is(err, errAbandoned), c.areAllWorkersAbandoned():
+			return fmt.Errorf("%w, in as many calls as Options.Workers", errAbandoned)
+		case errors.Is(err, errRestorePrefetch):
+			prefetch = c.opts.Prefetch
+			c.opts.Logger.Info("returning to the full prefetch", "prefetch", prefetch)
+		case c.connectionOutage.Allow():
 			c.loggedConnected.Store(false)
 			c.opts.Logger.Warn("no connection to RabbitMQ, will retry", "error", err)
 		}
 		sleep(ctx, backoffDelay(minRetryDelay, maxRetryDelay, try))
 	}
+	if n := c.abandoned.Load(); n > 0 {
+		return fmt.Errorf("%w, in %d calls", errAbandoned, n)
+	}
 	return nil
-}
-
-// runSession connects to RabbitMQ, and handles messages until the connection is lost or ctx is done. It returns the reason why it has
-// ended.
-func (c *Consumer) runSession(ctx context.Context, url string) error {
-	conn, _, err := dial(ctx, url, "inbox "+c.opts.Name)
-	if err != nil {
-		return fmt.Errorf("connecting to RabbitMQ: %w", err)
-	}
-	defer closeConn(conn)
-	channel, err := conn.Channel()
-	if err != nil {
-		return fmt.Errorf("opening a channel: %w", err)
-	}
-	closed := channel.NotifyClose(make(chan *amqp.Error, 1))
-	cancelled := channel.NotifyCancel(make(chan string, 1))
-	if c.opts.Declare != nil {
-		if err := c.opts.Declare(channel); err != nil {
-			return fmt.Errorf("declaring queue %q (Options.Declare): %w", c.opts.Queue, err)
-		}
-	}
-	if err := channel.Qos(c.opts.Prefetch, 0, false); err != nil {
-		return fmt.Errorf("setting the prefetch: %w", err)
-	}
-	deliveries, err := channel.Consume(c.opts.Queue, "", false, false, false, false, nil)
-	if err != nil {
-		return fmt.Errorf("consuming from queue %q: %w", c.opts.Queue, err)
-	}
-	if !c.loggedConnected.Swap(true) {
-		c.opts.Logger.Info("consuming")
-	}
-
-	sessionCtx, endSession := context.WithCancelCause(ctx)
-	defer endSession(nil)
-	queue := newDeliveryQueue(deliveries)
-	var workers waitGroup
-	for range c.opts.Workers {
-		workers.Go(func() { c.runWorker(sessionCtx, url, queue) })
-	}
-	select {
-	case <-ctx.Done():
-	case cause := <-closed:
-		endSession(closeError(cause))
-	case _, ok := <-cancelled:
-		if ok { // RabbitMQ has ended the subscription
-			endSession(fmt.Errorf("queue %q was deleted, or its leader is gone", c.opts.Queue))
-		} else { // the AMQP client has closed cancelled, because the channel was closed
-			endSession(closeError(<-closed))
-		}
-	}
-	workers.Wait()
-	return context.Cause(sessionCtx)
 }
 
 // closeError returns an error that says why a connection or its channel was closed. cause is nil if RabbitMQ gave no reason.
@@ -146,19 +118,6 @@ func closeError(cause *amqp.Error) error {
 		return errors.New("the connection was closed")
 	}
 	return fmt.Errorf("the connection or its channel was closed: %w", cause)
-}
-
-// runWorker handles one message after another until sessionCtx is done, which happens when the connection is lost or the consumer stops. It
-// leaves the messages that are still waiting, because RabbitMQ puts all messages that were not acknowledged back into the queue.
-func (c *Consumer) runWorker(sessionCtx context.Context, url string, queue *deliveryQueue) {
-	for sessionCtx.Err() == nil {
-		d := queue.receive(sessionCtx)
-		for d != nil && sessionCtx.Err() == nil {
-			key := orderingKey(d) // read before the message is handled, because Observe may change the headers
-			c.process(sessionCtx, url, d)
-			d = queue.finish(key)
-		}
-	}
 }
 
 // dial connects to RabbitMQ, and gives up when ctx is done. name identifies the connection in RabbitMQ's management pages. abort closes the
@@ -195,7 +154,8 @@ func closeConn(conn *amqp.Connection) { _ = conn.CloseDeadline(time.Now().Add(cl
 // prune deletes inbox rows that are older than Options.Retention, at once and then every hour, until ctx is done.
 func (c *Consumer) prune(ctx context.Context) {
 	for ctx.Err() == nil {
-		deleted, err := c.pruneBatch(ctx)
+		var deleted int64
+		err := c.call(ctx, &deleted, "prune_inbox($1, make_interval(secs => $2))", c.opts.Name, c.opts.Retention.Seconds())
 		switch {
 		case err != nil && ctx.Err() == nil:
 			c.opts.Logger.Warn("deleting old inbox rows failed, will retry in an hour", "error", err)
@@ -206,19 +166,17 @@ func (c *Consumer) prune(ctx context.Context) {
 	}
 }
 
-// pruneBatch deletes up to 10,000 old rows from each table of the inbox, and returns the number of deleted rows.
-func (c *Consumer) pruneBatch(ctx context.Context) (deleted int64, err error) {
+// call calls an SQL function of the inbox in a transaction of its own. It scans the function's result into result, unless that is nil.
+func (c *Consumer) call(ctx context.Context, result any, function string, args ...any) error {
 	tx, err := c.opts.Database.Begin(ctx)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer rollback(ctx, tx)
-	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("prune_inbox($1, make_interval(secs => $2))"), c.opts.Name, c.opts.Retention.Seconds()).
-		Scan(&deleted)
-	if err != nil {
-		return 0, c.opts.Schema.explainError(err)
+	if err := tx.QueryRow(ctx, c.opts.Schema.callStatement(function), args...).Scan(result); err != nil {
+		return c.opts.Schema.explainError(err)
 	}
-	return deleted, tx.Commit(ctx)
+	return tx.Commit(ctx)
 }
 
 // sleep waits for d, or until ctx is done.
@@ -233,7 +191,7 @@ func sleep(ctx context.Context, d time.Duration) {
 // maxDelay. It is then shortened at random by up to a half.
 func backoffDelay(minDelay, maxDelay time.Duration, earlierRetries int) time.Duration {
 	delay := maxDelay
-	if earlierRetries < 30 && minDelay<<earlierRetries < maxDelay { // a longer shift could overflow
+	if minDelay <= maxDelay>>earlierRetries { // shifts maxDelay, because minDelay could overflow
 		delay = minDelay << earlierRetries
 	}
 	return delay - rand.N(delay/2+1)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,48 +15,92 @@ import (
 // giveUp publishes a copy of the message to the dead-letter exchange, and acknowledges the message after RabbitMQ has confirmed the copy.
 // It retries until this succeeds or sessionCtx is done. It does not use basic.reject, because the dead letter would then not contain the
 // error. Besides, RabbitMQ would delete the message if the queue has no dead-letter exchange of its own.
-func (c *Consumer) giveUp(sessionCtx context.Context, url string, m *Message, failure error, attempts int) {
-	log := c.opts.Logger.With("event_id", m.MessageId, "event_type", m.Type, "aggregate_id", m.AggregateID, "attempt", attempts)
-	for try := 0; sessionCtx.Err() == nil; try++ {
-		err := c.publishDeadLetter(sessionCtx, url, m, failure, attempts)
+func (s *session) giveUp(sessionCtx context.Context, m *Message, failure error, attempts int) {
+	log := s.opts.Logger.With("event_id", m.MessageId, "event_type", m.Type, "aggregate_id", m.AggregateID, "attempt", attempts,
+		"exchange", s.opts.DeadLetterExchange)
+	for try := 0; ; try++ {
+		err := s.publishDeadLetter(sessionCtx, m.RoutingKey, s.newDeadLetter(m, failure, attempts))
 		if err == nil {
-			log.Error("event given up, and sent to the dead-letter exchange", "exchange", c.opts.DeadLetterExchange, "error", failure)
-			c.forgetFailures(sessionCtx, m)
-			c.acknowledge(m, DeadLettered)
+			log.Error("event given up, and sent to the dead-letter exchange", "error", failure)
+			s.forgetFailures(sessionCtx, m)
+			s.acknowledge(m, DeadLettered)
 			return
 		}
-		if try == 0 {
-			log.Error("event given up, but not accepted by the dead-letter exchange, will retry",
-				"exchange", c.opts.DeadLetterExchange, "error", err)
+		if sessionCtx.Err() != nil {
+			return
 		}
-		sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, try))
+		if s.deadLetterOutage.Allow() {
+			log.Error("event given up, but not accepted by the dead-letter exchange, will retry", "error", err)
+		}
+		s.backOff(sessionCtx, m, backoffDelay(minRetryDelay, maxRetryDelay, try))
 	}
 }
 
-// publishDeadLetter publishes a copy of the message to the dead-letter exchange, and waits for the confirm. It uses a separate connection,
-// because RabbitMQ may stop reading from connections that publish, for example when its disk is full. On the consumer's own connection,
-// this would also stop the acknowledgements.
-func (c *Consumer) publishDeadLetter(sessionCtx context.Context, url string, m *Message, failure error, attempts int) error {
-	ctx, cancel := c.withTimeout(sessionCtx)
+// publishDeadLetter waits for the dead letters of other goroutines, and then publishes letter, unless sessionCtx is done.
+func (s *session) publishDeadLetter(sessionCtx context.Context, routingKey string, letter amqp.Publishing) error {
+	s.deadLetters.mu.Lock()
+	defer s.deadLetters.mu.Unlock()
+	if err := sessionCtx.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := s.withTimeout(sessionCtx)
 	defer cancel()
-	conn, abort, err := dial(ctx, url, "inbox "+c.opts.Name+", dead letters")
+	err := s.deadLetters.publish(ctx, routingKey, letter)
+	if err != nil {
+		s.deadLetters.close() // so that a late return is not taken for that of the next message
+		sleep(sessionCtx, outageRetryInterval)
+	}
+	return err
+}
+
+// deadLetterPublisher publishes one dead letter at a time. It has its own connection, because RabbitMQ may stop reading from connections that
+// publish, for example when its disk is full. On the consumer's connection, this would also stop the acknowledgements.
+type deadLetterPublisher struct {
+	url, name, exchange string
+
+	mu       sync.Mutex       // held by the caller of the methods
+	conn     *amqp.Connection // nil before the first dead letter, and after close
+	abort    func()           // closes the socket of conn
+	channel  *amqp.Channel
+	returned chan amqp.Return
+	closed   chan *amqp.Error
+}
+
+func (p *deadLetterPublisher) connect(ctx context.Context) error {
+	conn, abort, err := dial(ctx, p.url, p.name)
 	if err != nil {
 		return fmt.Errorf("connecting to RabbitMQ: %w", err)
 	}
-	defer closeConn(conn)
-	defer context.AfterFunc(ctx, abort)() // abort when ctx is done, because publishing ignores ctx
-	channel, err := conn.Channel()
-	if err != nil {
+	p.conn, p.abort = conn, abort
+	defer context.AfterFunc(ctx, abort)()
+	if p.channel, err = conn.Channel(); err != nil {
 		return fmt.Errorf("opening a channel: %w", err)
 	}
-	returned := channel.NotifyReturn(make(chan amqp.Return, 1))
-	closed := channel.NotifyClose(make(chan *amqp.Error, 1))
-	if err := channel.Confirm(false); err != nil {
+	p.returned = p.channel.NotifyReturn(make(chan amqp.Return, 1))
+	p.closed = p.channel.NotifyClose(make(chan *amqp.Error, 1))
+	if err := p.channel.Confirm(false); err != nil {
 		return fmt.Errorf("asking for confirms: %w", err)
 	}
+	return nil
+}
+
+func (p *deadLetterPublisher) close() {
+	if p.conn != nil {
+		closeConn(p.conn)
+		p.conn = nil
+	}
+}
+
+// publish connects if necessary, publishes letter, and waits for the confirm. After an error the caller must call close.
+func (p *deadLetterPublisher) publish(ctx context.Context, routingKey string, letter amqp.Publishing) error {
+	if p.conn == nil || p.conn.IsClosed() {
+		if err := p.connect(ctx); err != nil {
+			return err
+		}
+	}
+	defer context.AfterFunc(ctx, p.abort)() // abort when ctx is done, because publishing ignores ctx
 	const mandatory, immediate = true, false
-	confirm, err := channel.PublishWithDeferredConfirm(c.opts.DeadLetterExchange, m.RoutingKey, mandatory, immediate,
-		c.newDeadLetter(m, failure, attempts))
+	confirm, err := p.channel.PublishWithDeferredConfirm(p.exchange, routingKey, mandatory, immediate, letter)
 	if err != nil {
 		return fmt.Errorf("publishing: %w", err)
 	}
@@ -65,21 +110,22 @@ func (c *Consumer) publishDeadLetter(sessionCtx context.Context, url string, m *
 	}
 	if !acked {
 		select {
-		case cause := <-closed: // for example because the exchange does not exist
+		case cause := <-p.closed: // for example because the exchange does not exist
 			return closeError(cause)
 		case <-time.After(closeTimeout):
 			return errors.New("RabbitMQ rejected the message (basic.nack)")
 		}
 	}
 	select {
-	case r := <-returned: // if RabbitMQ returns a message, it does so before the confirm, so the message is already in this channel
+	case r := <-p.returned: // if RabbitMQ returns a message, it does so before the confirm, so the message is already in this channel
 		return fmt.Errorf("no queue is bound to the dead-letter exchange for routing key %q (%s)", r.RoutingKey, r.ReplyText)
 	default:
 		return nil
 	}
 }
 
-// newDeadLetter returns a copy of the message, with additional headers that say which consumer gave up the event, and why.
+// newDeadLetter returns a copy of the message, with additional headers that say which consumer gave up the event, and why. The copy has
+// no expiration, so that it stays in the dead-letter queue.
 func (c *Consumer) newDeadLetter(m *Message, failure error, attempts int) amqp.Publishing {
 	headers := maps.Clone(m.Headers)
 	if headers == nil {
@@ -92,7 +138,7 @@ func (c *Consumer) newDeadLetter(m *Message, failure error, attempts int) amqp.P
 	return amqp.Publishing{
 		Headers: headers, ContentType: m.ContentType, ContentEncoding: m.ContentEncoding, DeliveryMode: amqp.Persistent,
 		Priority: m.Priority, CorrelationId: m.CorrelationId, MessageId: m.MessageId, Timestamp: m.Timestamp, Type: m.Type,
-		AppId: m.AppId, ReplyTo: m.ReplyTo, Body: m.Body, // no Expiration, so that the dead letter stays in its queue
+		AppId: m.AppId, ReplyTo: m.ReplyTo, Body: m.Body,
 	}
 }
 
@@ -104,14 +150,7 @@ func (c *Consumer) forgetFailures(sessionCtx context.Context, m *Message) {
 	}
 	ctx, cancel := c.withTimeout(sessionCtx)
 	defer cancel()
-	tx, err := c.opts.Database.Begin(ctx)
-	if err == nil {
-		defer rollback(ctx, tx)
-		if _, err = tx.Exec(ctx, c.opts.Schema.callStatement("forget_failures($1, $2)"), c.opts.Name, m.EventID); err == nil {
-			err = tx.Commit(ctx)
-		}
-	}
-	if err != nil {
+	if err := c.call(ctx, nil, "forget_failures($1, $2)", c.opts.Name, m.EventID); err != nil {
 		c.opts.Logger.Warn("the event's row in inbox_failures could not be deleted", "event_id", m.EventID, "error", err)
 	}
 }

@@ -19,13 +19,14 @@ import (
 type Message struct {
 	amqp.Delivery                // a copy without the Acknowledger, so that handlers can't acknowledge the message
 	original      *amqp.Delivery // as received from RabbitMQ, so that the consumer can acknowledge the message
+	key           orderingKey
 
 	EventID       uuid.UUID // the event's id; it is the same in each delivery of the event
 	Source        string    // name of the event's outbox; empty if the message has no header x-outbox
 	AggregateType string
 	AggregateID   string
 	Sequence      int64  // the event's number in the outbox, from 1; 0 if the message has no header x-outbox-sequence
-	OrderingKey   string // events with the same key are handled one after another; empty if the event has no key
+	OrderingKey   string // events with the same source and key are handled one after another; empty if the event has no key
 }
 
 // ErrPoison means that an event can never be handled. If Handle returns an error that wraps ErrPoison, the consumer sends the event to the
@@ -56,22 +57,17 @@ func (o Outcome) String() string {
 // parseMessage converts a delivery to a Message. If a field of the event is missing or wrong, it returns an error as well as the message.
 // The error wraps ErrPoison, because the field would be the same in a retry.
 func (o *Options) parseMessage(d *amqp.Delivery) (m *Message, err error) {
-	m = &Message{Delivery: *d, original: d}
+	m = &Message{Delivery: *d, original: d, key: orderingKeyOf(d)}
 	m.Acknowledger = nil
-	m.Source, _ = d.Headers["x-outbox"].(string)
 	m.AggregateType, _ = d.Headers["x-outbox-aggregate-type"].(string)
 	m.AggregateID, _ = d.Headers["x-outbox-aggregate-id"].(string)
-	m.OrderingKey = orderingKey(d)
+	m.Source, m.OrderingKey = m.key.source, m.key.key
 	if exchange, ok := d.Headers["x-outbox-exchange"].(string); ok {
 		// The event was redelivered to this queue only, through the default exchange. These headers contain what it was first published with.
 		m.Exchange = exchange
 		m.RoutingKey, _ = d.Headers["x-outbox-routing-key"].(string)
 	}
-	if text, ok := d.Headers["x-outbox-sequence"].(string); ok {
-		if sequence, err := strconv.ParseInt(text, 10, 64); err == nil {
-			m.Sequence = sequence
-		}
-	}
+	m.Sequence = intHeader(d, "x-outbox-sequence")
 	if m.EventID, err = uuid.Parse(d.MessageId); err != nil {
 		return m, fmt.Errorf("%w: its message_id %.50q is not a UUID", ErrPoison, d.MessageId)
 	}
@@ -79,6 +75,16 @@ func (o *Options) parseMessage(d *amqp.Delivery) (m *Message, err error) {
 		return m, fmt.Errorf("%w: it has no header x-outbox-sequence, which LatestOnly needs", ErrPoison)
 	}
 	return m, nil
+}
+
+// intHeader returns the number in a header, which may be a string or an integer of any size. It returns 0 if there is no such number.
+func intHeader(d *amqp.Delivery, name string) int64 {
+	if value, ok := d.Headers[name]; ok {
+		if n, err := strconv.ParseInt(fmt.Sprint(value), 10, 64); err == nil {
+			return n
+		}
+	}
+	return 0
 }
 
 // withTrace returns a copy of ctx with the trace context from the message's headers.

@@ -24,12 +24,11 @@ type Options struct {
 	Database Database // contains the inbox and the data that Handle changes; use a *pgxpool.Pool with at least Workers connections
 	Schema   Schema   // the database schema that contains the inbox
 
-	// Queue is the queue with the events.
+	// Queue is the queue with the events. It must be a quorum queue or a classic queue, not a stream.
 	//
-	// If this is a quorum queue, declare it with the argument x-dead-letter-exchange, or set dead-letter-exchange in a policy. This can be the
-	// same exchange as DeadLetterExchange. RabbitMQ 4 itself needs it for messages that came back 20 times (the default limit), because their
-	// consumer died, lost the connection, or kept the message for longer than consumer_timeout during an outage. If there is no such exchange,
-	// RabbitMQ deletes these messages.
+	// Declare a quorum queue with a high x-delivery-limit, such as 1000, and with x-dead-letter-exchange, which can be the same as
+	// DeadLetterExchange. Each time the consumer's connection ends, RabbitMQ counts a delivery for all prefetched messages, good or bad. At the
+	// limit, 20 by default in RabbitMQ 4, it sends them to that exchange, or deletes them if there is none.
 	//
 	// If the order of events with an ordering key matters, declare the queue with the argument x-single-active-consumer. Otherwise several
 	// processes can handle events with the same key at the same time. If one process is too slow, distribute the events over several queues,
@@ -52,28 +51,30 @@ type Options struct {
 	DeadLetterExchange string
 
 	// Observe, if not nil, is called with each outcome of a message, for example to count it in a metric. It is called after the commit and
-	// before the acknowledgement. Like Handle, it is called by several goroutines at the same time.
+	// before the acknowledgement. Like Handle, it is called by several goroutines at the same time. It must not block.
 	Observe func(*Message, Outcome)
 
-	Workers int // number of messages that are handled at the same time
+	Workers int // number of messages that are handled at the same time; retries get half of the workers, but at least one
 
 	// Prefetch is the maximum number of messages that RabbitMQ has delivered, but the consumer has not acknowledged yet. It must be at
-	// least Workers. Events that wait for an earlier event with the same ordering key count, too. So choose a higher number if many events
-	// in a row may have the same key.
+	// least Workers. Events that wait for a retry count, and so do later events with their ordering keys. If these use up Prefetch, the rest
+	// of the queue waits, and the consumer logs a warning.
+	//
+	// Choose less than the default if messages are large, because they are kept in memory, or if Handle takes about a second or more.
+	// Other processes can't take prefetched messages, and RabbitMQ takes all of them back if one has waited for its consumer_timeout, 30
+	// minutes by default. The consumer then reconnects and goes on.
 	Prefetch int
 
-	MaxAttempts int           // number of failed attempts after which an event is given up; outages of the database do not count
-	Timeout     time.Duration // maximum time for Handle and the commit; Run returns within three times Timeout after its context is done
+	MaxAttempts int // number of failed attempts after which an event is given up; outages of the database do not count
+
+	// Timeout is the maximum time for Handle and the commit, and for each other transaction of the consumer.
+	//
+	// If Handle ignores its context, and has not returned five seconds after Timeout, the consumer abandons the call: it logs an error, ends
+	// the transaction, and gives the event up. There is no retry, because each such call keeps a connection of the pool. See also Run.
+	Timeout time.Duration
 
 	// BackoffBase is the delay between the first and the second attempt of an event. The delay doubles with each attempt up to BackoffMax.
 	// Each delay is shortened at random by up to a half.
-	//
-	// A worker handles no other events during the delay, so messages that were already delivered have to wait. If a message waits for longer
-	// than RabbitMQ's consumer_timeout, which is 30 minutes by default, RabbitMQ takes it back. For example, if Prefetch is 8 and Workers is
-	// 4, a worker may have to handle two events. So all attempts for two events must together take less time than consumer_timeout.
-	//
-	// All events with the same ordering key are handled by one worker. So if several of them may fail in a row, all their attempts together
-	// must take less time than consumer_timeout. Otherwise RabbitMQ may deliver them after later events with this key.
 	BackoffBase, BackoffMax time.Duration
 
 	// LatestOnly makes the consumer skip outdated events: if it has already handled a later event of the same aggregate, it acknowledges the
@@ -108,7 +109,7 @@ func DefaultOptions() Options {
 	return Options{
 		Schema:      Default,
 		Workers:     4,
-		Prefetch:    8,
+		Prefetch:    2000,
 		MaxAttempts: 10,
 		BackoffBase: time.Second,
 		BackoffMax:  5 * time.Minute,

@@ -1,86 +1,85 @@
 package inbox
 
 import (
-	"context"
 	"sync"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// deliveryQueue distributes the messages of one connection to the workers. Messages with the same ordering key are handled one after
-// another, in the order in which RabbitMQ delivered them. Other messages are handled at the same time.
-type deliveryQueue struct {
-	deliveries <-chan amqp.Delivery
-	receiveMu  sync.Mutex // held while a worker receives a message, so that messages with the same key can't overtake each other
-
-	waitingMu sync.Mutex
-	// waiting has an entry for each ordering key that a worker is busy with. The entry contains the next messages with this key, which the
-	// same worker has to handle. There are at most Options.Prefetch of them.
-	waiting map[string][]*amqp.Delivery
+// orderingKey is equal for messages that must be handled one after another.
+type orderingKey struct {
+	source, key string
+	deliveryTag uint64 // set only if the event has no key, so that it waits for no other event
 }
 
-func newDeliveryQueue(deliveries <-chan amqp.Delivery) *deliveryQueue {
-	return &deliveryQueue{deliveries: deliveries, waiting: map[string][]*amqp.Delivery{}}
-}
-
-// receive returns the next message that the calling worker has to handle. If another worker is handling a message with the same ordering
-// key, receive leaves the new message to that worker, and waits for the next one. It returns nil when sessionCtx is done.
-func (q *deliveryQueue) receive(sessionCtx context.Context) *amqp.Delivery {
-	q.receiveMu.Lock()
-	defer q.receiveMu.Unlock()
-	for {
-		select {
-		case <-sessionCtx.Done():
-			return nil
-		case d, ok := <-q.deliveries:
-			if !ok {
-				<-sessionCtx.Done() // runSession finds out why the AMQP channel was closed, and then cancels sessionCtx
-				return nil
-			}
-			if q.assign(&d) {
-				return &d
-			}
-		}
+func orderingKeyOf(d *amqp.Delivery) orderingKey {
+	var k orderingKey
+	k.source, _ = d.Headers["x-outbox"].(string)
+	if k.key, _ = d.Headers["x-outbox-ordering-key"].(string); k.key == "" {
+		k.deliveryTag = d.DeliveryTag
 	}
+	return k
 }
 
-// assign reports whether the calling worker has to handle the message. If another worker is handling a message with the same ordering key,
-// assign adds the new message to those that wait for that worker, and returns false.
-func (q *deliveryQueue) assign(d *amqp.Delivery) bool {
-	key := orderingKey(d)
-	if key == "" {
+// backlog contains the unfinished messages of a session, by ordering key. Any goroutine may call the methods.
+type backlog struct {
+	mu      sync.Mutex
+	keys    map[orderingKey]*keyBacklog // an entry for each key that has a current message
+	blocked int                         // number of messages that have failed, or wait behind one that has
+}
+
+type keyBacklog struct {
+	waiting   []*amqp.Delivery // the messages behind the current one, oldest first
+	isBlocked bool             // whether the current message has failed
+}
+
+// add adds a message, and reports whether it is now the current one of its key. Otherwise next returns it later.
+func (b *backlog) add(key orderingKey, d *amqp.Delivery) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k := b.keys[key]
+	if k == nil {
+		b.keys[key] = &keyBacklog{}
 		return true
 	}
-	q.waitingMu.Lock()
-	defer q.waitingMu.Unlock()
-	messages, isHandled := q.waiting[key]
-	if isHandled {
-		q.waiting[key] = append(messages, d)
-		return false
+	k.waiting = append(k.waiting, d)
+	if k.isBlocked {
+		b.blocked++
 	}
-	q.waiting[key] = nil
-	return true
+	return false
 }
 
-// finish must be called after a message with the given ordering key was handled. It returns the next message with this key, which the
-// calling worker has to handle now, or nil if none is waiting.
-func (q *deliveryQueue) finish(key string) (next *amqp.Delivery) {
-	if key == "" {
-		return nil
+// block records that the key's current message has failed.
+func (b *backlog) block(key orderingKey) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if k := b.keys[key]; !k.isBlocked {
+		k.isBlocked = true
+		b.blocked += 1 + len(k.waiting)
 	}
-	q.waitingMu.Lock()
-	defer q.waitingMu.Unlock()
-	messages := q.waiting[key]
-	if len(messages) == 0 {
-		delete(q.waiting, key)
-		return nil
-	}
-	q.waiting[key] = messages[1:]
-	return messages[0]
 }
 
-// orderingKey returns the event's ordering key, or "" if it has none.
-func orderingKey(d *amqp.Delivery) string {
-	key, _ := d.Headers["x-outbox-ordering-key"].(string)
-	return key
+// next removes the key's current message. It returns the new current one, or nil if none is waiting.
+func (b *backlog) next(key orderingKey) *amqp.Delivery {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k := b.keys[key]
+	if k.isBlocked {
+		k.isBlocked = false
+		b.blocked -= 1 + len(k.waiting)
+	}
+	if len(k.waiting) == 0 {
+		delete(b.keys, key)
+		return nil
+	}
+	d := k.waiting[0]
+	k.waiting[0] = nil // so that the body can be freed
+	k.waiting = k.waiting[1:]
+	return d
+}
+
+func (b *backlog) countBlocked() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.blocked
 }

@@ -1,13 +1,11 @@
 package inbox
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"log/slog"
 	"math"
-	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
@@ -19,57 +17,124 @@ import (
 // maxUnclearFailures is the number of failures with errUnclearCause that do not count as failed attempts of an event. Each further one counts.
 const maxUnclearFailures = 2
 
+// outageRetryInterval is the pause after a retry that met an outage, before the retry of another message. Without it, thousands of waiting
+// messages would flood the service that is down.
+const outageRetryInterval = 50 * time.Millisecond
+
 // idleMargin is how much longer than Options.Timeout a transaction may wait for its next statement.
 const idleMargin = 5 * time.Second
 
+// idleTimeoutSetting returns the value for idle_in_transaction_session_timeout, in milliseconds. The setting has 32 bits.
+func (c *Consumer) idleTimeoutSetting() string {
+	timeout := min(c.opts.Timeout, math.MaxInt32*time.Millisecond-idleMargin) + idleMargin
+	return strconv.FormatInt(timeout.Milliseconds(), 10)
+}
+
 // process tries to handle a message until it succeeds or gives up, and then acknowledges the message. When sessionCtx is done, because the
-// connection to RabbitMQ is lost or the consumer stops, process makes no more attempts. RabbitMQ then delivers the message again.
-func (c *Consumer) process(sessionCtx context.Context, url string, d *amqp.Delivery) {
-	m, err := c.opts.parseMessage(d)
+// connection to RabbitMQ is lost or the consumer stops, process makes no more attempts. RabbitMQ then delivers the message again. The caller
+// must have acquired a worker for the first attempt, which process releases.
+func (s *session) process(sessionCtx context.Context, d *amqp.Delivery) {
+	m, err := s.opts.parseMessage(d)
 	if err != nil {
-		c.giveUp(sessionCtx, url, m, err, 0)
+		s.workers.release()
+		s.giveUp(sessionCtx, m, err, 0)
 		return
 	}
-	unclearFailures, recoveryWaits := 0, 0
-	for mayHaveFailed := m.Redelivered; sessionCtx.Err() == nil; mayHaveFailed = true {
-		outcome, failure := c.attempt(sessionCtx, m, mayHaveFailed)
-		if failure == nil {
-			if c.loggedHandlingOutage.Swap(false) {
-				c.opts.Logger.Info("events are handled again")
+	var history failureHistory
+	for s.work(sessionCtx, m, &history); history.last != nil; {
+		if history.outages == 0 && (history.attempts >= s.opts.MaxAttempts || errors.Is(history.last, ErrPoison)) {
+			s.giveUp(sessionCtx, m, history.last, history.attempts)
+			if errors.Is(history.last, errAbandoned) && s.areAllWorkersAbandoned() {
+				s.end(errAbandoned)
 			}
-			c.acknowledge(m, outcome)
 			return
 		}
-		if errors.Is(failure, errUnclearCause) {
-			unclearFailures++
-		}
-		attempts, err := c.recordFailure(sessionCtx, m, failure, unclearFailures)
-		if err != nil {
-			c.waitForRecovery(sessionCtx, m, err, recoveryWaits)
-			recoveryWaits++
-			continue
-		}
-		recoveryWaits = 0
-		c.observe(m, Failed)
-		if attempts >= c.opts.MaxAttempts || errors.Is(failure, ErrPoison) {
-			c.giveUp(sessionCtx, url, m, failure, attempts)
+		if sessionCtx.Err() != nil {
 			return
 		}
-		wait := backoffDelay(c.opts.BackoffBase, c.opts.BackoffMax, attempts-1)
-		c.opts.Logger.Warn("handling an event failed, will retry", "event_id", m.EventID, "event_type", m.Type,
-			"aggregate_id", m.AggregateID, "attempt", attempts, "wait", wait, "error", failure)
-		sleep(sessionCtx, wait)
+		s.backOff(sessionCtx, m, s.logRetry(sessionCtx, m, &history))
+		if !s.retry(sessionCtx, m, &history) {
+			return
+		}
 	}
 }
 
-// waitForRecovery waits before the next attempt to handle m while the database or another service is down. err is the error of the last
-// attempt. earlierWaits is the number of waits since the outage began. The more there were, the longer is the next wait.
-func (c *Consumer) waitForRecovery(sessionCtx context.Context, m *Message, err error, earlierWaits int) {
+// failureHistory describes the failures of one message.
+type failureHistory struct {
+	last     error // error of the last attempt; nil before the first attempt, and after a success
+	attempts int   // number of failed attempts in inbox_failures
+	outages  int   // number of attempts in a row that were not counted because of an outage
+	unclear  int   // number of attempts that have failed with errUnclearCause
+}
+
+// work makes one attempt, and records the result in history. It acknowledges the message after a success, and releases the caller's worker.
+func (s *session) work(sessionCtx context.Context, m *Message, history *failureHistory) {
+	defer s.workers.release()
+	outcome, failure := s.attemptCountingCrashes(sessionCtx, m, history.last != nil)
+	history.last = failure
+	if failure == nil {
+		if (history.outages > 0 || m.Redelivered) && s.loggedHandlingOutage.Swap(false) {
+			s.opts.Logger.Info("events are handled again")
+		}
+		s.acknowledge(m, outcome)
+		return
+	}
+	if errors.Is(failure, errAbandoned) { // given up at once, because each retry could use up another connection of the pool
+		history.last = fmt.Errorf("%w: %w", ErrPoison, failure)
+		history.attempts, history.outages = history.attempts+1, 0
+		s.observe(m, Failed)
+		return
+	}
+	if errors.Is(failure, errUnclearCause) {
+		history.unclear++
+	}
+	if attempts, err := s.recordFailure(sessionCtx, m, failure, history.unclear); err != nil {
+		history.last = err
+		history.outages++
+	} else {
+		history.attempts, history.outages = attempts, 0
+		s.observe(m, Failed)
+	}
+}
+
+// retry waits for a worker, and makes another attempt. It returns false if sessionCtx is done before the attempt.
+func (s *session) retry(sessionCtx context.Context, m *Message, history *failureHistory) bool {
+	if !s.retries.acquire(sessionCtx) {
+		return false
+	}
+	defer s.retries.release()
+	if !s.workers.acquire(sessionCtx) {
+		return false
+	}
+	s.work(sessionCtx, m, history)
+	if history.last != nil && history.outages > 0 {
+		sleep(sessionCtx, outageRetryInterval)
+	}
+	return true
+}
+
+// logRetry logs the last failure, and returns the delay before the next attempt.
+func (c *Consumer) logRetry(sessionCtx context.Context, m *Message, history *failureHistory) time.Duration {
+	if history.outages > 0 {
+		c.logOutage(m, history.last)
+		return backoffDelay(minRetryDelay, maxRetryDelay, history.outages-1)
+	}
+	level := slog.LevelWarn
+	if history.attempts > 1 { // one warning for each event is enough, because thousands may be failing
+		level = slog.LevelDebug
+	}
+	delay := backoffDelay(c.opts.BackoffBase, c.opts.BackoffMax, max(0, history.attempts-1))
+	c.opts.Logger.Log(sessionCtx, level, "handling an event failed, will retry", "event_id", m.EventID, "event_type", m.Type,
+		"aggregate_id", m.AggregateID, "attempt", history.attempts, "wait", delay, "error", history.last)
+	return delay
+}
+
+// logOutage logs, at most once a minute, that m can't be handled because the database or another service is down.
+func (c *Consumer) logOutage(m *Message, err error) {
 	if c.handlingOutage.Allow() {
 		c.loggedHandlingOutage.Store(true)
 		c.opts.Logger.Warn("events wait for the end of an outage; no failed attempt is counted", "event_id", m.EventID, "error", err)
 	}
-	sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, earlierWaits))
 }
 
 // acknowledge acknowledges the message. It ignores errors, because an error means that the connection is lost. RabbitMQ then delivers the
@@ -94,7 +159,11 @@ func (c *Consumer) attempt(sessionCtx context.Context, m *Message, mayHaveFailed
 	if err != nil {
 		return 0, fmt.Errorf("%w: beginning a transaction: %w", errOutage, err)
 	}
-	defer rollback(ctx, tx)
+	defer func() {
+		if !errors.Is(err, errAbandoned) {
+			rollback(ctx, tx)
+		}
+	}()
 	outcome, err = c.addToInbox(ctx, tx, m)
 	if err != nil {
 		return 0, err
@@ -104,7 +173,9 @@ func (c *Consumer) attempt(sessionCtx context.Context, m *Message, mayHaveFailed
 	ctx, cancel = c.withTimeout(sessionCtx)
 	defer cancel()
 	if outcome == Handled {
-		if err := c.callHandle(m.withTrace(ctx), tx, m); err != nil {
+		if err := c.callHandle(m.withTrace(ctx), tx, m); errors.Is(err, errAbandoned) {
+			return 0, err
+		} else if err != nil {
 			return 0, classifyError(tx, err)
 		}
 		if ctx.Err() != nil {
@@ -127,10 +198,9 @@ func (c *Consumer) attempt(sessionCtx context.Context, m *Message, mayHaveFailed
 func (c *Consumer) addToInbox(ctx context.Context, tx pgx.Tx, m *Message) (Outcome, error) {
 	// If this machine dies or is suspended, PostgreSQL may not notice it for hours. Other consumers of the event would wait in first_seen for
 	// as long. So let PostgreSQL end the transaction if it gets no statement for longer than Handle may take.
-	idleTimeout := (min(c.opts.Timeout, math.MaxInt32*time.Millisecond-idleMargin) + idleMargin).Milliseconds()
 	var first bool
 	err := tx.QueryRow(ctx, c.opts.Schema.callStatement("first_seen($1, $2), set_config('idle_in_transaction_session_timeout', $3, true)"),
-		c.opts.Name, m.EventID, strconv.FormatInt(idleTimeout, 10)).Scan(&first, nil)
+		c.opts.Name, m.EventID, c.idleTimeoutSetting()).Scan(&first, nil)
 	switch {
 	case err != nil:
 		return 0, fmt.Errorf("%w: %w", errOutage, c.opts.Schema.explainError(err))
@@ -153,19 +223,6 @@ func (c *Consumer) addToInbox(ctx context.Context, tx pgx.Tx, m *Message) (Outco
 	return Handled, nil
 }
 
-// callHandle calls Options.Handle with a copy of the message, so that a later attempt does not see what Handle has changed. If Handle
-// panics, callHandle returns an error with the stack.
-func (c *Consumer) callHandle(ctx context.Context, tx pgx.Tx, m *Message) (err error) {
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
-		}
-	}()
-	message := *m
-	message.Headers, message.Body = maps.Clone(m.Headers), bytes.Clone(m.Body)
-	return c.opts.Handle(ctx, tx, &message)
-}
-
 // recordFailure counts a failed attempt, and returns the number of the event's failed attempts. If an outage was the cause, it counts
 // nothing, and returns an error. unclearFailures is how often this event has failed with errUnclearCause. If that is more than
 // maxUnclearFailures, the event is probably the cause, and the attempt is counted.
@@ -177,7 +234,8 @@ func (c *Consumer) recordFailure(sessionCtx context.Context, m *Message, failure
 			if attempts, err = c.countFailure(sessionCtx, m, failure); err == nil {
 				return attempts, nil
 			}
-			c.waitForRecovery(sessionCtx, m, err, try)
+			c.logOutage(m, err)
+			sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, try))
 		}
 		return 0, failure
 	case errors.Is(failure, errOutage), errors.Is(failure, ErrUnavailable):
@@ -191,21 +249,12 @@ func (c *Consumer) recordFailure(sessionCtx context.Context, m *Message, failure
 func (c *Consumer) countFailure(sessionCtx context.Context, m *Message, failure error) (attempts int, err error) {
 	ctx, cancel := c.withTimeout(sessionCtx)
 	defer cancel()
-	tx, err := c.opts.Database.Begin(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer rollback(ctx, tx)
 	text := errorText(failure)
-	err = tx.QueryRow(ctx, c.opts.Schema.callStatement("count_failure($1, $2, $3)"), c.opts.Name, m.EventID, text).Scan(&attempts)
+	err = c.call(ctx, &attempts, "count_failure($1, $2, $3)", c.opts.Name, m.EventID, text)
 	if hasSQLState(err, "22P05") { // untranslatable_character: the database's encoding does not have all characters of the text
-		rollback(ctx, tx)
 		return c.countFailure(sessionCtx, m, errors.New(strconv.QuoteToASCII(text)))
 	}
-	if err != nil {
-		return 0, c.opts.Schema.explainError(err)
-	}
-	return attempts, tx.Commit(ctx)
+	return attempts, err
 }
 
 // errorText returns the text of an error for a column or a header: at most 1000 bytes of UTF-8 without zero bytes.

@@ -83,6 +83,9 @@ func mayUseTheInboxAndNothingElse(t *testing.T, consumer string) {
 		"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 		"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
 		"select outbox.prune_inbox('billing')",
+		"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
+		"select outbox.prefetch_after_crash('billing')",
+		"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
 	} {
 		if _, err := conn.Exec(t.Context(), allowed); err != nil {
 			t.Errorf("a consumer's %s: %v", allowed, err)

@@ -82,6 +82,9 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 				"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 				"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
 				"select outbox.prune_inbox('billing')",
+				"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
+				"select outbox.prefetch_after_crash('billing')",
+				"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
 			} {
 				if _, err := conn.Exec(t.Context(), call); err != nil {
 					t.Errorf("%s: %v", call, err)

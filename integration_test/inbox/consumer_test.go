@@ -364,6 +364,12 @@ func TestRetention(t *testing.T) {
 		select 'billing', gen_random_uuid(), now() - interval '31 days' from generate_series(1, 25000)`)
 	env.exec(`insert into outbox.inbox
 		select 'billing', gen_random_uuid(), now() - interval '29 days' from generate_series(1, 10)`)
+	env.exec("insert into outbox.inbox values ('stock', gen_random_uuid(), now() - interval '90 days')")
 	env.consume(env.options())
-	stacktest.Eventually(t, "the old rows deleted", func() bool { return env.count("select count(*) from outbox.inbox") == 10 })
+	stacktest.Eventually(t, "the old rows deleted", func() bool {
+		return env.count("select count(*) from outbox.inbox where consumer = 'billing'") == 10
+	})
+	if env.count("select count(*) from outbox.inbox where consumer = 'stock'") != 1 {
+		t.Error("the row of another consumer was deleted")
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -20,7 +21,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == consumerCommand {
+		runKillableConsumer(os.Args[2], os.Args[3], os.Args[4])
+	}
+	stacktest.VerifyTestMain(m)
+}
 
 // testEnv is the environment of a test: a database with an inbox and a table of effects, a queue, and a dead-letter exchange. Consumers
 // connect to both servers through proxies, and the test connects directly.
@@ -80,6 +86,24 @@ func newPool(t *testing.T, url string) *pgxpool.Pool {
 	}
 	t.Cleanup(pool.Close)
 	return pool
+}
+
+// redeclare replaces the queue by an empty one with the given arguments.
+func (env *testEnv) redeclare(arguments amqp.Table) {
+	env.tb.Helper()
+	_, err := env.channel.QueueDelete(env.queue, false, false, false)
+	if err == nil {
+		_, err = env.channel.QueueDeclare(env.queue, true, false, false, false, arguments)
+	}
+	if err != nil {
+		env.tb.Fatal(err)
+	}
+}
+
+// awaitLine waits until the log contains text.
+func (env *testEnv) awaitLine(text string) {
+	env.tb.Helper()
+	stacktest.Eventually(env.tb, text, func() bool { return strings.Contains(env.logs.String(), text) })
 }
 
 // acceptDead declares the dead-letter exchange with a queue, and returns the deliveries of the queue.

@@ -21,13 +21,7 @@ import (
 func newOrderedEnv(t *testing.T) *testEnv {
 	t.Helper()
 	env := newTestEnv(t)
-	_, err := env.channel.QueueDelete(env.queue, false, false, false)
-	if err == nil {
-		_, err = env.channel.QueueDeclare(env.queue, true, false, false, false, amqp.Table{amqp.SingleActiveConsumerArg: true})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	env.redeclare(amqp.Table{amqp.SingleActiveConsumerArg: true})
 	return env
 }
 
@@ -89,7 +83,7 @@ func TestEventsWithTheSameOrderingKeyAreHandledInOrder(t *testing.T) {
 	}
 }
 
-// An event that fails keeps one worker busy, and later events with its ordering key keep none. They are handled after it was given up.
+// Later events with the ordering key of a failing event are handled after it was given up.
 func TestOtherOrderingKeysGoOnWhileAnEventIsRetried(t *testing.T) {
 	t.Parallel()
 	env := newOrderedEnv(t)

@@ -369,6 +369,10 @@ func TestWarnings(t *testing.T) {
 	if got := preview(newer); got != "[]" {
 		t.Errorf("the inbox goes back far enough: %s", got)
 	}
+	b.exec("insert into inbox (consumer, event_id) values ('d', gen_random_uuid())")
+	if got := preview(newer); !strings.Contains(got, "for some consumer") {
+		t.Errorf("a consumer with a shorter retention may have forgotten it: %s", got)
+	}
 }
 
 func TestRedeliveryToOneQueue(t *testing.T) {

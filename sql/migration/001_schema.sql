@@ -787,12 +787,63 @@ as $$
   returning attempts
 $$;
 
--- Deletes the count of failed attempts, after the event was handled or given up.
+-- Attempts that have begun and not ended. A row stays if its process dies, so Go's inbox.Consumer can find events that kill the process.
+create table {{.schema}}.inbox_attempts (
+  consumer   text        not null,
+  event_id   uuid        not null,
+  process_id uuid        not null, -- random; identifies the process that makes the attempt
+  crashes    integer     not null default 0, -- number of earlier attempts in a row that never ended
+  began_at   timestamptz not null default now(),
+  constraint inbox_attempts_pkey primary key (consumer, event_id)
+);
+comment on table {{.schema}}.inbox_attempts is 'attempts to handle a redelivered message that are running, or whose process has died';
+
+-- Records that an attempt begins, and returns how many attempts before it have never ended. Commit before the attempt. If the event was
+-- already handled, the function records nothing, and returns 0.
+create function {{.schema}}.begin_attempt(consumer text, event_id uuid, process_id uuid) returns integer
+language plpgsql volatile set search_path = pg_catalog, pg_temp
+as $$
+declare
+  result integer := 0;
+begin
+  -- first_seen waits for a process that is still handling the event, so that its attempt is not taken for a crash.
+  if {{.schema}}.first_seen(consumer, event_id) then
+    delete from {{.schema}}.inbox i where i.consumer = begin_attempt.consumer and i.event_id = begin_attempt.event_id;
+    insert into {{.schema}}.inbox_attempts as a (consumer, event_id, process_id) values (consumer, event_id, process_id)
+    on conflict on constraint inbox_attempts_pkey do update
+      set crashes = a.crashes + (a.process_id <> excluded.process_id)::integer, process_id = excluded.process_id, began_at = now()
+    returning a.crashes into result;
+  end if;
+  return result;
+end
+$$;
+
+-- Records that the process has survived an attempt.
+create function {{.schema}}.end_attempt(consumer text, event_id uuid) returns void
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  delete from {{.schema}}.inbox_attempts a where a.consumer = end_attempt.consumer and a.event_id = end_attempt.event_id
+$$;
+
+-- Returns null unless an attempt of the last hour has not ended. Otherwise it returns the smallest prefetch that leaves room for one
+-- message beside the failing events.
+create function {{.schema}}.prefetch_after_crash(consumer text) returns bigint
+language sql stable set search_path = pg_catalog, pg_temp
+as $$
+  select 1 + count(*) from {{.schema}}.inbox_failures f
+  where f.consumer = prefetch_after_crash.consumer and f.failed_at > now() - interval '1 hour'
+  having exists (select from {{.schema}}.inbox_attempts a
+                 where a.consumer = prefetch_after_crash.consumer and a.began_at > now() - interval '1 hour')
+$$;
+
+-- Deletes the counts of failed attempts and of crashes, after the event was handled or given up.
 create function {{.schema}}.forget_failures(consumer text, event_id uuid) returns void
 language sql volatile set search_path = pg_catalog, pg_temp
 as $$
   delete from {{.schema}}.inbox_failures f
-  where f.consumer = forget_failures.consumer and f.event_id = forget_failures.event_id
+  where f.consumer = forget_failures.consumer and f.event_id = forget_failures.event_id;
+  delete from {{.schema}}.inbox_attempts a
+  where a.consumer = forget_failures.consumer and a.event_id = forget_failures.event_id
 $$;
 
 -- Deletes the consumer's rows that are older than the parameter older_than, and returns their number. It deletes at most at_most rows from
@@ -813,6 +864,10 @@ as $$
   failures as (
     delete from {{.schema}}.inbox_failures where failed_at < now() - older_than and ctid = any (array(
       select ctid from {{.schema}}.inbox_failures f where f.consumer = prune_inbox.consumer and failed_at < now() - older_than limit at_most))
+    returning 1),
+  attempts as (
+    delete from {{.schema}}.inbox_attempts where began_at < now() - older_than and ctid = any (array(
+      select ctid from {{.schema}}.inbox_attempts a where a.consumer = prune_inbox.consumer and began_at < now() - older_than limit at_most))
     returning 1)
-  select (select count(*) from handled) + (select count(*) from sequences) + (select count(*) from failures)
+  select (select count(*) from handled) + (select count(*) from sequences) + (select count(*) from failures) + (select count(*) from attempts)
 $$;

@@ -1,0 +1,113 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+)
+
+// An event can kill the process, for example if Handle overflows the stack or runs out of memory. The consumer finds it in three steps:
+//
+//  1. After the first crash RabbitMQ marks all prefetched messages as redelivered. Attempts for such messages are recorded in the table
+//     inbox_attempts while they run. Other messages do not pay for this.
+//  2. After the second crash the table contains the events that were being handled. Each of them is now handled alone.
+//  3. An event during which the process dies twice more is given up.
+
+// maxCrashes is the number of recorded crashes after which an event is given up. The event was handled alone in all but the first.
+const maxCrashes = 3
+
+// attemptsMu is locked by an attempt that has to run alone, and read-locked by all others. It is global because a crash ends all consumers
+// of the process, so an event of another consumer could be blamed.
+var attemptsMu sync.RWMutex
+
+var (
+	errMustRunAlone    = errors.New("the event may have killed a process")
+	errRestorePrefetch = errors.New("the session has to be restarted with the full prefetch")
+)
+
+// attemptCountingCrashes is like attempt, but runs the attempt alone if the event may have killed a process. After maxCrashes it makes no
+// attempt, and returns an error that wraps ErrPoison.
+func (c *Consumer) attemptCountingCrashes(sessionCtx context.Context, m *Message, isRetry bool) (Outcome, error) {
+	run := func(lock sync.Locker, isAlone bool) (Outcome, error) {
+		lock.Lock()
+		defer lock.Unlock()
+		if sessionCtx.Err() != nil {
+			return 0, fmt.Errorf("%w: the session has ended", ErrUnavailable)
+		}
+		if !m.Redelivered {
+			return c.attempt(sessionCtx, m, isRetry)
+		}
+		if err := c.beginAttempt(sessionCtx, m, isAlone); err != nil {
+			return 0, err
+		}
+		outcome, err := c.attempt(sessionCtx, m, true)
+		if err != nil { // a successful attempt deletes its row itself
+			ctx, cancel := c.withTimeout(sessionCtx)
+			defer cancel()
+			// If this fails, the next attempt deletes the row. Another process would handle the event alone, which does no harm.
+			_ = c.call(ctx, nil, "end_attempt($1, $2)", c.opts.Name, m.EventID)
+		}
+		return outcome, err
+	}
+	outcome, err := run(attemptsMu.RLocker(), false)
+	if errors.Is(err, errMustRunAlone) {
+		c.opts.Logger.Warn("a process has died while it handled this event, so the event is now handled alone", "event_id", m.EventID)
+		return run(&attemptsMu, true)
+	}
+	return outcome, err
+}
+
+// beginAttempt records in inbox_attempts that an attempt begins. If the attempt must not begin, beginAttempt returns errMustRunAlone, or an
+// error that wraps ErrPoison or errOutage.
+func (c *Consumer) beginAttempt(sessionCtx context.Context, m *Message, isAlone bool) error {
+	ctx, cancel := c.withTimeout(sessionCtx)
+	defer cancel()
+	tx, err := c.opts.Database.Begin(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: beginning a transaction: %w", errOutage, err)
+	}
+	defer rollback(ctx, tx)
+	// The commit does not wait for the disk, because the row only has to survive this process.
+	const call = "begin_attempt($1, $2, $3), set_config('synchronous_commit', 'off', true), " +
+		"set_config('idle_in_transaction_session_timeout', $4, true)"
+	var crashes int
+	err = tx.QueryRow(ctx, c.opts.Schema.callStatement(call), c.opts.Name, m.EventID, c.processID, c.idleTimeoutSetting()).
+		Scan(&crashes, nil, nil)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %w", errOutage, c.opts.Schema.explainError(err))
+	case crashes >= maxCrashes:
+		return fmt.Errorf("%w: the process died %d times in a row while it handled the event", ErrPoison, crashes)
+	case crashes > 0 && !isAlone:
+		return errMustRunAlone
+	}
+	if err := tx.Commit(ctx); err != nil {
+		return fmt.Errorf("%w: committing: %w", errOutage, err)
+	}
+	return nil
+}
+
+// initialPrefetch returns Options.Prefetch, or less if a process has crashed. A quorum queue counts each crash for all prefetched messages,
+// so with the full prefetch a few events that kill the process would push the good ones over the queue's delivery limit.
+func (c *Consumer) initialPrefetch(ctx context.Context) int {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+	defer cancel()
+	var prefetch *int
+	err := c.call(ctx, &prefetch, "prefetch_after_crash($1)", c.opts.Name)
+	if err != nil || prefetch == nil || *prefetch >= c.opts.Prefetch { // the first attempt reports an outage
+		return c.opts.Prefetch
+	}
+	c.opts.Logger.Info("a process may have crashed, so the prefetch is reduced for the redelivered messages", "prefetch", *prefetch)
+	return *prefetch
+}
+
+// restorePrefetch reports whether the session has a reduced prefetch. If so, it ends the session, because the prefetch of a subscription
+// can't be changed.
+func (s *session) restorePrefetch() bool {
+	isReduced := s.prefetch < s.opts.Prefetch
+	if isReduced {
+		s.end(errRestorePrefetch)
+	}
+	return isReduced
+}
