@@ -27,10 +27,10 @@ payments: ## the example: kill each process on a payment's way at each point, an
 	scripts/servers -- bin/with-servers bin/payments walk -relay bin/outbox-relay-failpoints
 
 test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_URL and AMQP_URL; PACKAGES=./listener/ for some
-	scripts/servers gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
+	scripts/servers --always gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
 
 test-slow: test-setup ## the other tests, which take long or need more programs; PACKAGES=./publisher/ for some
-	scripts/servers chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
+	scripts/servers --always chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
 		python3-etcd python3-pika python3-psycopg -- bin/with-servers scripts/test slow $(PACKAGES)
 
 test-setup:
@@ -38,8 +38,8 @@ test-setup:
 		"on that broker, so let OUTBOX_TEST_RABBITMQCTL name a program that works like its rabbitmqctl" >&2; exit 2; }
 	go build -o bin/with-servers ./internal/stack/with-servers
 
-test-on: ## all tests with other servers: POSTGRES=16 takes that version, DEBIAN=trixie what that release has
-	scripts/test-on
+test-on: ## all tests with other versions of the servers: POSTGRES=18 RABBITMQ=4.2; SUITES=test for the quick ones
+	scripts/test-on $(or $(SUITES),test test-slow)
 
 chaos: ## hurt relays and servers at random, ten minutes long, then reconcile; CHAOS="-duration 1h" sets its flags
 	go -C lab build -o ../bin/chaos ./chaos

@@ -56,7 +56,7 @@ type PatroniNode struct {
 }
 
 // StartPatroni starts a cluster, and returns when both servers run. It ignores POSTGRES_BIN, because Patroni has to know the version of
-// PostgreSQL, and needs programs that some builds lack.
+// PostgreSQL.
 func StartPatroni(ctx context.Context) (*Patroni, error) {
 	for _, program := range []string{"patroni", "etcd"} {
 		if _, err := exec.LookPath(program); err != nil {

@@ -74,6 +74,7 @@ func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 			if err != nil {
 				return err
 			}
+			s.Postgres.version, _, _ = strings.Cut(conn.PgConn().ParameterStatus("server_version"), " ")
 			return conn.Close(ctx)
 		},
 		user:           user,
@@ -90,7 +91,7 @@ func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(o.Log, "PostgreSQL is up at %s (%.1f s)\n", s.DatabaseURL, time.Since(began).Seconds())
+	fmt.Fprintf(o.Log, "PostgreSQL %s is up at %s (%.1f s)\n", server.version, s.DatabaseURL, time.Since(began).Seconds())
 	return nil
 }
 
@@ -103,17 +104,17 @@ func postgresBin() (string, error) {
 }
 
 // installedPostgresBin returns the folder with the programs of the newest of Debian's packages, which are not in PATH, or else the folder
-// of the initdb in PATH.
+// of the postgres in PATH.
 func installedPostgresBin() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(found) > 0 {
 		newest := slices.MaxFunc(found, func(a, b string) int { return majorVersion(a) - majorVersion(b) })
 		return filepath.Dir(newest), nil
 	}
-	if initdb, err := exec.LookPath("initdb"); err == nil {
-		return filepath.Dir(initdb), nil
+	if server, err := exec.LookPath("postgres"); err == nil {
+		return filepath.Dir(server), nil
 	}
-	return "", errMissing("PostgreSQL's initdb", "/usr/lib/postgresql/*/bin")
+	return "", errMissing("postgres", "/usr/lib/postgresql/*/bin")
 }
 
 // hasModule reports whether the PostgreSQL with its programs in bin has a shared library with the given name.

@@ -35,7 +35,13 @@ func (s *Stack) startRabbitMQ(ctx context.Context, o Options) error {
 	if err != nil {
 		return errMissing("Erlang's epmd", "PATH")
 	}
-	user, _ := serverUser("rabbitmq") // if there is no such user, RabbitMQ runs as root
+	if epmd, err = filepath.EvalSymlinks(epmd); err != nil { // to find erl_call beside it, which is not always in PATH
+		return fmt.Errorf("looking for Erlang's programs: %w", err)
+	}
+	user, err := serverUser("rabbitmq")
+	if err != nil {
+		return err
+	}
 	home := filepath.Join(s.Dir, "rabbitmq")
 	if err := mkdir(home, user); err != nil {
 		return err
@@ -74,13 +80,13 @@ func (s *Stack) startRabbitMQ(ctx context.Context, o Options) error {
 		return err
 	}
 	s.broker = broker{bin: bin, home: home, epmdPort: epmdPort, user: user, password: password}
-	if err := s.writeRabbitmqctl(bin, home, epmdPort, s.broker.environment(nodeName)); err != nil {
+	if err := s.writeRabbitmqctl(bin, filepath.Dir(epmd), home, epmdPort, s.broker.environment(nodeName)); err != nil {
 		return err
 	}
 	if s.RabbitMQ, s.AMQPURL, err = s.startNode(ctx, nodeName, "rabbitmq.conf", "rabbitmq.log"); err != nil {
 		return err
 	}
-	fmt.Fprintf(o.Log, "RabbitMQ is up at %s (%.1f s)\n", s.AMQPURL, time.Since(began).Seconds())
+	fmt.Fprintf(o.Log, "RabbitMQ %s is up at %s (%.1f s)\n", s.RabbitMQ.version, s.AMQPURL, time.Since(began).Seconds())
 	return nil
 }
 
@@ -128,7 +134,10 @@ func (s *Stack) startNode(ctx context.Context, name, config, logFile string) (no
 			})
 			return cmd
 		},
-		checkReady:     func(context.Context) error { return checkAMQP(amqpURL) },
+		checkReady: func(context.Context) (err error) {
+			node.version, err = checkAMQP(amqpURL)
+			return err
+		},
 		user:           b.user,
 		shutdownSignal: syscall.SIGTERM,
 		orphanSignal:   syscall.SIGKILL,
@@ -149,7 +158,8 @@ func (s *Stack) startNode(ctx context.Context, name, config, logFile string) (no
 // rabbitmqctl would start an Erlang VM, which takes a second of CPU time. erl_call exits with 0 even if the evaluation failed, so the
 // script looks at the answer. Each erl_call needs a node name of its own, so that several can run at the same time
 // (https://www.erlang.org/doc/apps/erl_interface/erl_call_cmd.html).
-const fastEval = `if [ "$1 $2" = '--quiet eval' ] && command -v erl_call >/dev/null; then
+const fastEval = `PATH=%s:$PATH
+if [ "$1 $2" = '--quiet eval' ] && command -v erl_call >/dev/null; then
 	answer=$(printf '%%s\n' "$3" | HOME=%s ERL_EPMD_PORT=%d erl_call -h eval$$ -sname %s -e)
 	case $answer in
 	'{ok, '*) answer=${answer#'{ok, '}; echo "${answer%%\}}"; exit ;;
@@ -160,10 +170,10 @@ fi
 
 // writeRabbitmqctl writes a shell script to RabbitmqctlPath that runs rabbitmqctl for this stack's broker. People and other processes can
 // run it, too.
-func (s *Stack) writeRabbitmqctl(bin, home string, epmdPort int, env []string) error {
+func (s *Stack) writeRabbitmqctl(bin, erlangBin, home string, epmdPort int, env []string) error {
 	var script strings.Builder
 	script.WriteString("#!/bin/sh\n# rabbitmqctl for the throwaway broker of this folder.\n")
-	fmt.Fprintf(&script, fastEval, shellQuote(home), epmdPort, nodeName)
+	fmt.Fprintf(&script, fastEval, shellQuote(erlangBin), shellQuote(home), epmdPort, nodeName)
 	script.WriteString("exec env -i")
 	for _, setting := range slices.Concat(env, []string{filepath.Join(bin, "rabbitmqctl")}) {
 		script.WriteString(" " + shellQuote(setting))
@@ -200,8 +210,12 @@ func (s *Stack) SetMemoryAlarm(ctx context.Context, on bool) error {
 	return err
 }
 
-// rabbitmqBin returns the folder with RabbitMQ's own scripts. Debian's wrappers in PATH only work for the users root and rabbitmq.
+// rabbitmqBin returns the folder with RabbitMQ's own scripts, which is RABBITMQ_BIN if that is set. Debian's wrappers in PATH only work for
+// the users root and rabbitmq.
 func rabbitmqBin() (string, error) {
+	if bin := os.Getenv("RABBITMQ_BIN"); bin != "" {
+		return bin, nil
+	}
 	const debian = "/usr/lib/rabbitmq/bin"
 	if _, err := os.Stat(filepath.Join(debian, "rabbitmq-server")); err == nil {
 		return debian, nil
@@ -212,13 +226,13 @@ func rabbitmqBin() (string, error) {
 	return "", errMissing("rabbitmq-server", debian)
 }
 
-// checkAMQP finds out whether RabbitMQ accepts connections at url.
-func checkAMQP(url string) error {
+// checkAMQP finds out whether RabbitMQ accepts connections at url, and returns its version.
+func checkAMQP(url string) (version string, err error) {
 	conn, err := amqp.DialConfig(url, amqp.Config{Dial: amqp.DefaultDial(5 * time.Second)})
 	if err != nil {
-		return err
+		return "", err
 	}
-	return conn.Close()
+	return fmt.Sprint(conn.Properties["version"]), conn.Close()
 }
 
 // checkPort finds out whether a server accepts TCP connections at a port of this machine.

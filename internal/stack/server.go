@@ -35,8 +35,9 @@ type Server struct {
 	orphanSignal   syscall.Signal              // the signal that Linux sends to the server when this process dies
 	logFile        string
 
-	mu   sync.Mutex
-	proc *process // nil when not running
+	mu      sync.Mutex
+	proc    *process // nil when not running
+	version string   // as reported to checkReady; only of PostgreSQL and RabbitMQ
 }
 
 // process is the main process of a running server.

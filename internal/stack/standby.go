@@ -11,7 +11,7 @@ import (
 
 // MakeStandbyOf turns this stack's PostgreSQL into a hot standby of the one in primary. It replaces the data of this PostgreSQL with a copy
 // of the primary's. After that the standby receives all changes from the primary. `select pg_promote()` makes the standby a primary. Both
-// servers are stopped while the data is copied. pg_basebackup would not need that, but some builds of PostgreSQL lack it.
+// servers are stopped while the data is copied.
 func (s *Stack) MakeStandbyOf(ctx context.Context, primary *Stack) error {
 	if err := errors.Join(s.Postgres.Stop(ctx), primary.Postgres.Stop(ctx)); err != nil {
 		return err

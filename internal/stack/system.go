@@ -14,14 +14,17 @@ import (
 )
 
 // serverUser returns the user with the given name, for a server that must not run as root. If the caller is not root, serverUser returns
-// nil, and the server runs as the caller.
+// nil, and the server runs as the caller. If no package of the system has created that user, the server runs as nobody.
 func serverUser(name string) (*syscall.Credential, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}
 	found, err := user.Lookup(name)
 	if err != nil {
-		return nil, fmt.Errorf("looking up the user %s: %w", name, err)
+		found, err = user.Lookup("nobody")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("looking up the user %s, or else nobody: %w", name, err)
 	}
 	uid, err := strconv.ParseUint(found.Uid, 10, 32)
 	if err != nil {
@@ -108,5 +111,5 @@ func reservePort(port int) error {
 
 // errMissing returns the error for a program that is not installed.
 func errMissing(program, where string) error {
-	return errors.New(program + " is neither in " + where + " nor in PATH: apt-get install postgresql rabbitmq-server")
+	return errors.New(program + " is neither in " + where + " nor in PATH: the targets of the Makefile provide it, see scripts/servers")
 }
