@@ -2,6 +2,7 @@ package sql
 
 import (
 	_ "embed"
+	"errors"
 	"regexp"
 	"strings"
 
@@ -17,12 +18,28 @@ var (
 	schemaPattern = regexp.MustCompile(`\boutbox(\.| to\b)`)
 	// grantPattern matches a GRANT in grants.sql. Its groups are the privileges, the kind of object, the objects and the role.
 	grantPattern = regexp.MustCompile(`(?s)\ngrant ([a-z, ]+?) (?:\([^)]*\)\s*)?on (schema |sequence |function |)(.+?)\s+to (outbox_\w+);`)
+	// tenantRolePattern matches the roles in grants.sql of which each tenant has its own.
+	tenantRolePattern = regexp.MustCompile(`\boutbox_(writer|consumer)\b`)
+	// tenantPattern matches the names of tenants. With a longer name, a role would exceed PostgreSQL's limit of 63 bytes.
+	tenantPattern = regexp.MustCompile(`^[a-z0-9_]{1,47}$`)
 )
 
 // GrantStatements returns the text of grants.sql for a schema. This SQL creates four roles, and grants each the privileges that it needs.
-func GrantStatements(schema string) string {
+func GrantStatements(schema string) string { return replaceSchema(grants, schema) }
+
+// TenantGrantStatements is like [GrantStatements], but the roles of producers and consumers are outbox_writer_TENANT and
+// outbox_consumer_TENANT. The roles of relays and operators are the same for all tenants. If the tenant's name is invalid, it returns an
+// error whose text begins with "must".
+func TenantGrantStatements(schema, tenant string) (string, error) {
+	if !tenantPattern.MatchString(tenant) {
+		return "", errors.New("must have 1 to 47 lower-case letters, digits and underscores")
+	}
+	return replaceSchema(tenantRolePattern.ReplaceAllString(grants, "${0}_"+tenant), schema), nil
+}
+
+func replaceSchema(statements, schema string) string {
 	name := strings.ReplaceAll(pgx.Identifier{schema}.Sanitize(), "$", "$$")
-	return schemaPattern.ReplaceAllString(grants, name+"$1")
+	return schemaPattern.ReplaceAllString(statements, name+"$1")
 }
 
 // Grant is a privilege on one object that a role needs.

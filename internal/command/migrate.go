@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -15,6 +14,8 @@ type MigrateCommand struct {
 	Print  bool `help:"Only print the SQL of all migrations, without connecting to the database."`
 	Grants bool `help:"Only print SQL for psql that creates four roles with the privileges that each needs, without connecting to the database."`
 
+	Tenant *string `placeholder:"NAME" help:"With --grants: give producers and consumers the roles outbox_writer_NAME and outbox_consumer_NAME, instead of those that all outboxes share."`
+
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
 }
@@ -25,8 +26,7 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		return sql.PrintMigrations(env.Stdout, c.Schema)
 	}
 	if c.Grants {
-		_, err := io.WriteString(env.Stdout, sql.GrantStatements(c.Schema))
-		return err
+		return c.printGrants(env.Stdout, c.Schema)
 	}
 	conn, err := connect(ctx, &c.Database)
 	if err != nil {
