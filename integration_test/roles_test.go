@@ -37,7 +37,7 @@ func haveTheLeastPrivileges(t *testing.T, o *outbox) {
 	}
 	for _, forbidden := range []string{
 		"select * from outbox.events", "update outbox.events set status = 'PENDING'", "delete from outbox.events",
-		"truncate outbox.events", "insert into outbox.schema_version values (99)", "create table outbox.mine ()",
+		"truncate outbox.events", "drop view outbox.schema_version", "create table outbox.mine ()",
 	} {
 		if _, err := conn.Exec(t.Context(), forbidden); err == nil {
 			t.Errorf("a writer may %s", forbidden)

@@ -18,7 +18,6 @@ declare
 begin
   for f in select *, pg_get_function_arguments(oid) as arguments, pg_get_function_result(oid) as result
            from pg_proc where pronamespace = 'pg_catalog'::regnamespace and prokind = 'f' and proname !~ '(in|out|recv|send)$'
-             and proname <> 'pg_advisory_unlock' -- tern calls it after it has reset the session
   loop
     begin
       execute format('create function compat.%I(%s) returns %s language plpgsql as $$ begin raise ''%s of the search_path was called''; end $$',

@@ -135,7 +135,8 @@ func TestUpgradeWithoutAPause(t *testing.T) {
 		o.eventually("events flow", func() bool { return c.events() > seen+100 })
 	}
 	flows()
-	o.exec("alter table outbox.events add column later text; update outbox.schema_version set version = version + 1")
+	o.exec("alter table outbox.events add column later text")
+	o.exec("create or replace view outbox.schema_version as select 97 as version, 1 as oldest_relay")
 	flows()
 	for i := range relays {
 		relays[i].stop()
@@ -146,7 +147,7 @@ func TestUpgradeWithoutAPause(t *testing.T) {
 	o.reconcile(l, c)
 	o.nobodyPays(false)
 
-	o.exec("update outbox.schema_version set version = 99, oldest_relay = 98")
+	o.exec("create or replace view outbox.schema_version as select 99 as version, 98 as oldest_relay")
 	o.allCommandsRefuse("needs a build that knows at least version 98")
 	for _, relay := range relays {
 		if code := relay.exitCode(); code != 1 {

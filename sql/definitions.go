@@ -2,9 +2,7 @@ package sql
 
 import (
 	"fmt"
-	"io/fs"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -20,11 +18,6 @@ type Definitions struct {
 // ExpectedDefinitions returns the definitions that the migrations create, so that the caller can compare them with those in a database. It
 // reads functions and storage parameters from the migrations. The indexes are listed here in the form in which PostgreSQL shows them.
 func ExpectedDefinitions(schema string) (*Definitions, error) {
-	migrations, err := fs.Glob(files, "migration/*.sql")
-	if err != nil {
-		return nil, fmt.Errorf("reading embedded migrations: %w", err)
-	}
-	slices.Sort(migrations)
 	prefix := regexp.QuoteMeta(pgx.Identifier{schema}.Sanitize()) + `\.`
 	function := regexp.MustCompile(`(?s)create (?:or replace )?function ` + prefix + `(\w+)\(.*?\$\$(.*?)\$\$`)
 	table := regexp.MustCompile(`(?s)create table ` + prefix + `events \(.*?\n\) with \((.*?)\n\);`)
@@ -44,7 +37,7 @@ func ExpectedDefinitions(schema string) (*Definitions, error) {
 			"events_finished": "btree (finished_at, sequence) WHERE (finished_at IS NOT NULL)",
 		},
 	}
-	for _, name := range migrations {
+	for _, name := range migrationFiles() {
 		text, err := files.ReadFile(name)
 		if err != nil {
 			return nil, fmt.Errorf("reading embedded migrations: %w", err)

@@ -15,6 +15,9 @@ end $$;
 -- By default every role may call every function. But ALTER DEFAULT PRIVILEGES may have changed that, so the grants below also name the
 -- functions.
 
+-- The migration has done this, but a dump without privileges (pg_dump --no-acl) loses it.
+revoke execute on function outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
+
 -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
 -- producers. They can't read events.
 grant usage on schema outbox to outbox_writer;

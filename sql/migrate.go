@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"path"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/tern/v2/migrate"
 )
 
 // Migrate creates the schema if it does not exist, and applies the migrations that it lacks. It does not change a schema whose version is
@@ -24,9 +24,7 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 	if progress == nil {
 		progress = func(string) {}
 	}
-	quoted := pgx.Identifier{schema}.Sanitize()
-	// Take an advisory lock first, because two sessions that run `create schema if not exists` at the same time can both try to create the
-	// schema.
+	// Each migration takes this lock, too. It is taken here already, so that the version can't change after it was read.
 	const key = "pg_catalog.hashtextextended($1, 1)"
 	if err := lockMigrations(ctx, conn, key, schema, progress); err != nil {
 		return fmt.Errorf("waiting for other migrations to end: %w", err)
@@ -35,51 +33,27 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 		_, unlockErr := conn.Exec(context.WithoutCancel(ctx), "select pg_catalog.pg_advisory_unlock("+key+")", schema)
 		err = errors.Join(err, unlockErr)
 	}()
-	var exists bool
-	if err := conn.QueryRow(ctx, "select exists (select from pg_namespace where nspname = $1)", schema).Scan(&exists); err != nil {
-		return fmt.Errorf("looking for schema %s: %w", quoted, err)
-	}
-	if !exists {
-		if _, err := conn.Exec(ctx, "create schema "+quoted); err != nil {
-			return fmt.Errorf("creating schema %s: %w", quoted, err)
-		}
-	}
-	_, versionErr := ReadVersion(ctx, conn, schema)
-	if schemaErr, ok := errors.AsType[*SchemaError](versionErr); ok && schemaErr.isPreRelease() {
-		return schemaErr
-	}
-	m, err := migrate.NewMigrator(ctx, conn, quoted+".schema_version")
-	if err != nil {
-		return fmt.Errorf("creating table %s.schema_version: %w", quoted, err)
-	}
-	if err := loadMigrations(m, schema); err != nil {
+	version, err := ReadVersion(ctx, conn, schema)
+	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.isPreRelease() {
+		version = schemaErr.Version
+	} else if err != nil {
 		return err
 	}
-	switch version, err := m.GetCurrentVersion(ctx); {
-	case err != nil:
-		return fmt.Errorf("reading the version of schema %s: %w", quoted, err)
-	case version > 0 && versionErr != nil && !errors.As(versionErr, new(*SchemaError)):
-		return versionErr
+	switch {
 	case version > Version():
 		progress(fmt.Sprintf("schema %s has version %d, which is newer than this program's %d: it stays as it is", schema, version, Version()))
-		return nil
 	case version == Version():
 		progress(fmt.Sprintf("schema %s is up to date, version %d", schema, version))
-	case version == 0:
-		if err := conn.QueryRow(ctx, "select pg_catalog.to_regclass($1) is not null", quoted+".events").Scan(&exists); err != nil {
-			return fmt.Errorf("looking for table %s.events: %w", quoted, err)
-		}
-		if exists { // for example after `pg_dump --schema-only`
-			return fmt.Errorf("schema %s has a table events, but %[1]s.schema_version contains no version. If this outbox was restored without its "+
-				"data, copy the version from the original database (update %[1]s.schema_version set version = N), and migrate again. If the table "+
-				"belongs to another program, choose another --schema", quoted)
-		}
 	}
-	m.OnStart = func(version int32, name, _, _ string) {
-		progress(fmt.Sprintf("schema %s: applying version %d, %s", schema, version, name))
-	}
-	if err := m.Migrate(ctx); err != nil {
-		return fmt.Errorf("migrating schema %s: %w", quoted, err)
+	for next := version + 1; next <= Version(); next++ {
+		statement, err := loadMigration(schema, next)
+		if err != nil {
+			return err
+		}
+		progress(fmt.Sprintf("schema %s: applying version %d, %s", schema, next, path.Base(migrationFiles()[next-1])))
+		if _, err := conn.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("migrating schema %q to version %d: %w", schema, next, err)
+		}
 	}
 	return nil
 }
@@ -89,7 +63,7 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 func lockMigrations(ctx context.Context, conn *pgx.Conn, key, schema string, progress func(string)) error {
 	for waited := false; ; waited = true {
 		var locked bool
-		err := conn.QueryRow(ctx, "select pg_try_advisory_lock("+key+")", schema).Scan(&locked)
+		err := conn.QueryRow(ctx, "select pg_catalog.pg_try_advisory_lock("+key+")", schema).Scan(&locked)
 		if err != nil || locked {
 			return err
 		}
@@ -104,45 +78,57 @@ func lockMigrations(ctx context.Context, conn *pgx.Conn, key, schema string, pro
 	}
 }
 
-// loadMigrations reads the embedded migrations into m, and fills in the name of the schema.
-func loadMigrations(m *migrate.Migrator, schema string) error {
-	m.Data = templateData(schema)
-	dir, err := fs.Sub(files, "migration")
+// loadMigration returns the statement that brings a schema from the previous version to this one.
+func loadMigration(schema string, version int32) (string, error) {
+	text, err := files.ReadFile(migrationFiles()[version-1])
 	if err != nil {
-		return fmt.Errorf("reading embedded migrations: %w", err)
+		return "", fmt.Errorf("reading embedded migrations: %w", err)
 	}
-	if err := m.LoadMigrations(dir); err != nil {
-		return fmt.Errorf("reading embedded migrations: %w", err)
-	}
-	return nil
+	return renderMigration(schema, version, string(text))
 }
 
-// PrintMigrations writes the SQL that Migrate would execute in an empty database to w. It does not connect to a database.
+// renderMigration fills in the template of a migration, and puts the result into apply_migration.sql.
+func renderMigration(schema string, version int32, text string) (string, error) {
+	const name = "statement/apply_migration.sql"
+	apply, err := files.ReadFile(name)
+	if err != nil {
+		return "", fmt.Errorf("reading embedded SQL: %w", err)
+	}
+	data := templateData(schema)
+	body, err := render(fmt.Sprint("migration ", version), text, data)
+	if err != nil {
+		return "", err
+	}
+	data["version"], data["body"] = version, body
+	return render(name, string(apply), data)
+}
+
+// PrintMigrations writes the SQL of all migrations to w, without connecting to a database. Like Migrate, this SQL applies only the migrations
+// that the schema lacks. It neither begins nor ends a transaction, so other migration tools can run it in theirs.
 func PrintMigrations(w io.Writer, schema string) error {
 	if err := CheckSchemaName(schema); err != nil {
 		return fmt.Errorf("schema %q: %w", schema, err)
 	}
-	m, err := migrate.NewMigrator(context.Background(), nil, "")
-	if err != nil {
-		return fmt.Errorf("reading embedded migrations: %w", err)
+	for previous := range Version() {
+		statement, err := loadMigration(schema, previous+1)
+		if err != nil {
+			return err
+		}
+		if _, err := io.WriteString(w, statement); err != nil {
+			return err
+		}
 	}
-	if err := loadMigrations(m, schema); err != nil {
-		return err
-	}
-	quoted := pgx.Identifier{schema}.Sanitize()
-	fmt.Fprintf(w, "create schema if not exists %s;\n\ncreate table %s.schema_version (version int4 not null);\n", quoted, quoted)
-	fmt.Fprintf(w, "insert into %s.schema_version values (0);\n", quoted)
-	for _, step := range m.Migrations {
-		_, err = fmt.Fprintf(w, "\n-- %s\nbegin;\n%s\nupdate %s.schema_version set version = %d;\ncommit;\n", step.Name, step.UpSQL, quoted, step.Sequence)
-	}
-	return err
+	return nil
 }
 
 // Version returns the newest version of the schema that this build knows. It is the number of migrations.
-func Version() int32 {
-	migrations, err := fs.Glob(files, "migration/*.sql")
+func Version() int32 { return int32(len(migrationFiles())) }
+
+// migrationFiles returns the paths of the migrations, in the order of their versions.
+func migrationFiles() []string {
+	paths, err := fs.Glob(files, "migration/*.sql")
 	if err != nil {
 		panic(err) // impossible, because the pattern is a valid constant
 	}
-	return int32(len(migrations))
+	return paths
 }

@@ -2,7 +2,6 @@ package sql_test
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -37,20 +36,15 @@ func TestMigrateWaitsItsTurnAndWritersDoNotWaitForIt(t *testing.T) {
 	}
 }
 
-// After `pg_dump --schema-only` the table schema_version is empty.
-func TestSchemaWithoutItsVersion(t *testing.T) {
+func TestTableOfAnotherProgramIsLeftAlone(t *testing.T) {
 	t.Parallel()
-	conn := migrated(t)
-	exec(t, conn, "delete from outbox.schema_version")
-	if _, err := sql.ReadVersion(t.Context(), conn, "outbox"); err == nil || !strings.Contains(err.Error(), "only the schema was restored") {
+	conn := open(t, stacktest.NewDatabase(t))
+	exec(t, conn, "create schema outbox; create table outbox.events ()")
+	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "choose another --schema") {
 		t.Error(err)
 	}
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "update \"outbox\".schema_version") {
-		t.Error(err)
-	}
-	exec(t, conn, fmt.Sprintf("update outbox.schema_version set version = %d", sql.Version()))
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
-		t.Error(err)
+	if n := one[int](t, conn, "select count(*) from pg_class where relnamespace = 'outbox'::regnamespace"); n != 1 {
+		t.Errorf("the schema has %d relations", n)
 	}
 }
 
@@ -58,7 +52,7 @@ func TestSchemaWithoutItsVersion(t *testing.T) {
 func TestNewerSchemaStaysAsItIs(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)
-	exec(t, conn, "update outbox.schema_version set version = 99")
+	exec(t, conn, "create or replace view outbox.schema_version as select 99 as version, 1 as oldest_relay")
 	var told string
 	if err := sql.Migrate(t.Context(), conn, "outbox", func(line string) { told += line }); err != nil {
 		t.Fatal(err)

@@ -69,6 +69,8 @@ func CheckSchemaName(name string) error {
 		return errors.New("must not begin with pg_, because PostgreSQL reserves such names")
 	case strings.Contains(name, "$$"):
 		return errors.New("must not contain $$, because that would end the body of an SQL function")
+	case strings.Contains(name, "$migration$"):
+		return errors.New("must not contain $migration$, because that would end the statement of a migration")
 	}
 	return nil
 }

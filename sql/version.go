@@ -2,7 +2,6 @@ package sql
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -17,7 +16,7 @@ type SchemaError struct {
 }
 
 // isPreRelease reports whether the schema is from a build before the first release. These builds counted their own versions from 1 to 7,
-// and had no column oldest_relay.
+// and kept them in a table instead of a view.
 func (e *SchemaError) isPreRelease() bool { return e.Version > 0 && e.OldestRelay == 0 }
 
 // IsTooNew reports whether the schema needs a newer build.
@@ -46,13 +45,16 @@ type querier interface {
 // ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
 // no error unless the schema says so, because relays of two versions run during a rolling upgrade.
 func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) {
-	table := pgx.Identifier{schema, "schema_version"}.Sanitize()
-	var exists bool
-	if err := db.QueryRow(ctx, "select pg_catalog.to_regclass($1) is not null", pgx.QueryExecModeExec, table).Scan(&exists); err != nil {
+	const query = "select (select relkind::pg_catalog.text from pg_catalog.pg_class " +
+		"where oid operator(pg_catalog.=) pg_catalog.to_regclass($1))"
+	var kind *string
+	switch err := db.QueryRow(ctx, query, pgx.QueryExecModeExec, pgx.Identifier{schema, "schema_version"}.Sanitize()).Scan(&kind); {
+	case err != nil:
 		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
-	}
-	if !exists {
+	case kind == nil:
 		return 0, &SchemaError{Schema: schema, Want: Version()}
+	case *kind != "v": // see isPreRelease
+		return 0, &SchemaError{Schema: schema, Version: 1, Want: Version()}
 	}
 	return RereadVersion(ctx, db, schema)
 }
@@ -60,17 +62,11 @@ func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) 
 // RereadVersion is like [ReadVersion] for a schema that is known to have an outbox. It runs one statement instead of two.
 func RereadVersion(ctx context.Context, db querier, schema string) (int32, error) {
 	schemaErr := &SchemaError{Schema: schema, Want: Version()}
-	table := pgx.Identifier{schema, "schema_version"}.Sanitize()
-	// With to_jsonb the statement also works if the column is missing.
-	query := "select version, coalesce(pg_catalog.jsonb_extract_path_text(pg_catalog.to_jsonb(v), 'oldest_relay')::int, 0) from " + table + " v"
-	switch err := db.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&schemaErr.Version, &schemaErr.OldestRelay); {
-	case errors.Is(err, pgx.ErrNoRows):
-		return 0, fmt.Errorf("%s shows no row: either it is empty, because only the schema was restored (run `outbox-relay migrate`, which says what to do), "+
-			"or row level security hides the row from this role (alter table %[1]s disable row level security)", table)
-	case err != nil:
+	query := "select version, oldest_relay from " + pgx.Identifier{schema, "schema_version"}.Sanitize()
+	if err := db.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&schemaErr.Version, &schemaErr.OldestRelay); err != nil {
 		return 0, fmt.Errorf("reading the version of schema %q: %w", schema, err)
 	}
-	if schemaErr.Version < schemaErr.Want || schemaErr.isPreRelease() || schemaErr.IsTooNew() {
+	if schemaErr.Version < schemaErr.Want || schemaErr.IsTooNew() {
 		return 0, schemaErr
 	}
 	return schemaErr.Version, nil

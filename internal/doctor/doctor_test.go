@@ -273,7 +273,7 @@ func TestChecksThatTimeOut(t *testing.T) {
 func TestNewerSchema(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.exec("update outbox.schema_version set version = 99", "drop trigger events_doorbell on outbox.events",
+	env.exec("create or replace view outbox.schema_version as select 99 as version, 1 as oldest_relay", "drop trigger events_doorbell on outbox.events",
 		"drop function outbox.ring", "drop index outbox.events_due", "alter table outbox.events set (fillfactor = 50)")
 	findings := env.examine()
 	env.want(findings, "schema", Warning, "version 99 is newer than this program's")

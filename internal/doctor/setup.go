@@ -53,8 +53,8 @@ type Database interface {
 type setupRow struct {
 	Role              string
 	MissingPrivileges []string // privileges that a relay needs and the role lacks
-	HiddenTables      []string // tables of which row level security hides all rows from the role
-	FilteredTables    []string // tables of which row level security may hide some rows
+	HiddenTable       *string  // name of the events table if row level security hides all its rows from the role; otherwise nil
+	FilteredTable     *string  // the same if it may hide some rows
 	ConnectionLimit   *int     // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
 
 	// The following fields describe the database, and are the same in all rows.
@@ -234,23 +234,19 @@ func (s *setupRow) checkGrants() Finding {
 func (s *setupRow) checkRowSecurity() Finding {
 	f := Finding{Check: "row level security", Level: OK, Text: "hides nothing from role " + s.Role}
 	switch {
-	case len(s.HiddenTables) > 0:
-		f.fail(fmt.Sprintf("hides all rows of %s from role %s", strings.Join(s.HiddenTables, " and "), s.Role),
-			s.policyRemedy(s.HiddenTables))
-	case len(s.FilteredTables) > 0:
+	case s.HiddenTable != nil:
+		f.fail(fmt.Sprintf("hides all rows of %s from role %s", *s.HiddenTable, s.Role),
+			s.policyRemedy(*s.HiddenTable))
+	case s.FilteredTable != nil:
 		f.warn(fmt.Sprintf("policies decide which rows of %s role %s sees: a relay never sends an event that it does not see",
-			strings.Join(s.FilteredTables, " and "), s.Role), s.policyRemedy(s.FilteredTables))
+			*s.FilteredTable, s.Role), s.policyRemedy(*s.FilteredTable))
 	}
 	return f
 }
 
-// policyRemedy returns SQL statements that make all rows of the tables visible to the role.
-func (s *setupRow) policyRemedy(tables []string) string {
-	var remedy []string
-	for _, name := range tables {
-		remedy = append(remedy, fmt.Sprintf("alter table %s disable row level security; or: create policy relay on %[1]s to %s using (true)", name, quoteIdentifier(s.Role)))
-	}
-	return strings.Join(remedy, "; ")
+// policyRemedy returns SQL statements that make all rows of the table visible to the role.
+func (s *setupRow) policyRemedy(table string) string {
+	return fmt.Sprintf("alter table %s disable row level security; or: create policy relay on %[1]s to %s using (true)", table, quoteIdentifier(s.Role))
 }
 
 // checkConnectionLimit checks whether the role and the database allow as many connections as a relay opens.

@@ -35,10 +35,6 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 			"row level security", OK, "hides nothing", "", false,
 		},
 		{
-			"row level security of the version", "alter table outbox.schema_version enable row level security", "row level security", Failure,
-			"hides all rows of outbox.schema_version", "disable row level security", true,
-		},
-		{
 			"a grant taken away", "revoke select on sequence outbox.events_sequence_seq from $relay", "grants", Failure,
 			"lacks what a relay needs: select on sequence outbox.events_sequence_seq", "grant select on sequence outbox.events_sequence_seq to", true,
 		},

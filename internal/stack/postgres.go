@@ -20,7 +20,7 @@ import (
 // startPostgres creates a PostgreSQL cluster in the stack's folder, and starts it.
 func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 	began := time.Now()
-	bin, err := postgresBin()
+	bin, err := PostgresBin()
 	if err != nil {
 		return err
 	}
@@ -95,8 +95,8 @@ func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 	return nil
 }
 
-// postgresBin returns the folder with PostgreSQL's programs: POSTGRES_BIN if it is set, or else installedPostgresBin.
-func postgresBin() (string, error) {
+// PostgresBin returns the folder with PostgreSQL's programs: POSTGRES_BIN if it is set, or else installedPostgresBin.
+func PostgresBin() (string, error) {
 	if bin := os.Getenv("POSTGRES_BIN"); bin != "" {
 		return bin, nil
 	}

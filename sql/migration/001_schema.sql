@@ -1,14 +1,8 @@
 -- The whole schema, in five parts: events, order, operators, relays, inbox.
 
--- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
-set local search_path = pg_catalog, pg_temp;
-
--- This table needs a primary key, because PostgreSQL refuses to update a table without one if a publication replicates it (CREATE
--- PUBLICATION ... FOR ALL TABLES).
-alter table {{.schema}}.schema_version add primary key (version);
-
--- A later migration raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
-alter table {{.schema}}.schema_version add column oldest_relay integer not null default 1;
+-- The version is a view and not a row, so that a dump without data contains it, and it remains when tests empty all tables. Each later
+-- migration replaces the view. It raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
+create view {{.schema}}.schema_version as select 1 as version, 1 as oldest_relay;
 comment on column {{.schema}}.schema_version.oldest_relay is 'relays and commands must know at least this version of the schema';
 
 -- ==== Events ====

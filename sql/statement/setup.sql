@@ -9,19 +9,18 @@
 with outbox as materialized (
   select n.oid as schema, quote_ident(nspname) || '.' as prefix, pg_notification_queue_usage() as queue,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events') as events,
-         (select oid from pg_class where relnamespace = n.oid and relname = 'schema_version') as schema_version,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events_sequence_seq') as sequence
   from pg_namespace n where nspname = @schema::text
 ), role as materialized (
   select * from pg_roles
   where rolname = any (case when cardinality(@roles::text[]) > 0 then @roles::text[] else array[current_user::text] end)
-), secured as materialized ( -- tables with row level security; follows check_enable_rls in PostgreSQL's source
+), secured as materialized ( -- the table, if it has row level security; follows check_enable_rls in PostgreSQL's source
   select r.oid as role, prefix || quote_ident(relname) as name, bool_or(not coalesce(one, false)) as hidden,
          bool_or(not coalesce(all_rows, false)) as filtered
   from outbox
-  join pg_class c on c.oid in (events, schema_version) and relrowsecurity
+  join pg_class c on c.oid = events and relrowsecurity
   join role r on not rolsuper and not rolbypassrls and (relforcerowsecurity or not pg_has_role(r.oid, relowner, 'usage'))
-  join (values ('r'), ('w')) as needed (command) on c.oid = events or command = 'r'
+  cross join (values ('r'), ('w')) as needed (command)
   cross join lateral (
     select bool_or(polpermissive) as one,
            bool_or(polpermissive and pg_get_expr(polqual, polrelid) = 'true') and bool_and(polpermissive) as all_rows
@@ -39,8 +38,8 @@ select r.rolname::text as role,
               left join pg_class c on c.relnamespace = n.oid and c.relname = g.object
               where not ({{template "has_privilege.sql" "r.oid"}})
               group by 1, 2) missing) as missing_privileges,
-       (select array_agg(name) from secured where role = r.oid and hidden) as hidden_tables,
-       (select array_agg(name) from secured where role = r.oid and filtered and not hidden) as filtered_tables,
+       (select name from secured where role = r.oid and hidden) as hidden_table,
+       (select name from secured where role = r.oid and filtered and not hidden) as filtered_table,
        (select min(most) from (values (rolconnlimit), (datconnlimit)) as limits (most) where most >= 0 and not rolsuper) as connection_limit,
        events is not null as table_exists,
        (select relkind = 'p' or exists (select from pg_inherits i join pg_class c on c.oid = inhrelid join pg_namespace n on n.oid = c.relnamespace

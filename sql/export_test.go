@@ -1,0 +1,4 @@
+package sql
+
+// RenderMigration lets tests make up later migrations.
+var RenderMigration = renderMigration

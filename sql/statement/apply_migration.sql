@@ -1,0 +1,27 @@
+{{- /* Applies one migration. This is one statement, so it is atomic by itself, and can also be part of another tool's transaction. */ -}}
+-- Version {{.version}} of the schema of outbox-relay. This statement does nothing if the schema has this version or a newer one.
+do $migration$
+declare
+  previous_search_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
+  previous_version integer := 0;
+begin
+-- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
+set local search_path = pg_catalog, pg_temp;
+perform pg_advisory_xact_lock(hashtextextended({{.schema_literal}}, 1));
+
+if not exists (select from pg_namespace where nspname = {{.schema_literal}}) then
+  create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
+elsif exists (select from pg_views where schemaname = {{.schema_literal}} and viewname = 'schema_version') then
+  previous_version := (select version from {{.schema}}.schema_version);
+elsif exists (select from pg_tables where schemaname = {{.schema_literal}} and tablename in ('events', 'schema_version')) then
+  raise 'schema % has tables, but no view schema_version: if they belong to another program, choose another --schema', {{.schema_literal}};
+end if;
+
+if previous_version < {{.version}} - 1 then
+  raise 'schema % has version %: apply the migrations before version {{.version}} first', {{.schema_literal}}, previous_version;
+elsif previous_version < {{.version}} then
+
+{{.body}}
+end if;
+perform set_config('search_path', previous_search_path, true);
+end $migration$;
