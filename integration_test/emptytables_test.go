@@ -32,3 +32,28 @@ func TestSchemaFromADumpWithoutData(t *testing.T) {
 	}
 	relay.stop()
 }
+
+// A test suite empties all tables between its tests, which insert as many events as the one before, more, or fewer.
+func TestTablesAreEmptiedWhileARelayRuns(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c, sent := o.consume(), 0
+	relay := o.relay(noScan).asleep(o)
+	var truncate, deleteAll string
+	must(t, o.pool.QueryRow(t.Context(), `select 'truncate ' || string_agg('outbox.' || tablename, ', ') || ' restart identity',
+		string_agg('delete from outbox.' || tablename, '; ') from pg_tables where schemaname = 'outbox'`).Scan(&truncate, &deleteAll))
+	for _, empty := range []string{truncate, deleteAll} {
+		for _, key := range []string{"", "key"} {
+			for _, n := range []int{1, 1, 1, 20, 20, 150, 3} {
+				o.exec("select outbox.enqueue('a', '1', 'e', '{}', ordering_key => $1) from generate_series(1, $2)", key, n)
+				sent += n
+				o.eventually("the events arrive without a scan", func() bool { return c.events() == sent })
+				o.exec(empty)
+			}
+		}
+	}
+	relay.ready().stop()
+	o.mustRun("migrate")
+	o.mustRun("status")
+	o.relay().ready().stop()
+}

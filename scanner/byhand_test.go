@@ -34,16 +34,24 @@ func TestSequenceThatBeginsAnewIsNoticed(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
 	s := table.scanner(defaults())
-	table.insert(100)
-	table.eventually("the frontier is above all events", func() bool {
-		table.claimNew(s, plenty)
-		return s.isFrontierValid() && s.frontier.lowestSequence() > 100 // the first connection resets the frontier once
-	})
-	table.exec("truncate outbox.events restart identity")
-	table.insert(1)
-	claim, _, err := s.ClaimNew(t.Context(), false, plenty)
-	if err != nil || len(claim.Events) != 1 {
-		t.Errorf("claimed %d events, want 1: %v", len(claim.Events), err)
+	last := 100
+	table.insert(last)
+	for _, n := range []int{1, 1, 5} { // fewer events than before, as many, and more
+		table.eventually("the frontier is above all events", func() bool {
+			table.claimNew(s, plenty)
+			return s.isFrontierValid() && s.frontier.lowestSequence() > int64(last) // the first connection resets the frontier once
+		})
+		table.exec("truncate outbox.events restart identity")
+		table.insert(n)
+		claim, _ := table.claimNew(s, plenty)
+		if claim.More {
+			rest, _ := table.claimNew(s, plenty)
+			claim.Events = append(claim.Events, rest.Events...)
+		}
+		if len(claim.Events) != n {
+			t.Errorf("claimed %d events, want %d", len(claim.Events), n)
+		}
+		last = n
 	}
 }
 

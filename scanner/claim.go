@@ -75,6 +75,7 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	})), columns{
 		"now": &p.now, "snapshot": &snapshotText, "above_xmax": &p.aboveXmax, "last_sequence": (*zeronull.Int8)(&p.lastSequence),
 		"oldest": (*zeronull.Int8)(&p.oldest), "lanes": &heads, "pauses": (*zeronull.Text)(&pauses), "has_paused_events": &state.MayResume,
+		"sequence_file": &p.sequenceFile,
 	})
 	if err == nil {
 		p.snapshot, err = parseSnapshot(snapshotText)

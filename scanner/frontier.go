@@ -33,6 +33,7 @@ type frontier struct {
 	due              lanePositions              // first position in each lane of the index of due events
 	openTransactions map[uint64]openTransaction // the transactions that may still be open, by their ids (xid)
 	polledAt         time.Time                  // when the last claim began that moved the frontier
+	sequenceFile     uint32                     // poll.sequenceFile of the last claim
 
 	assignedBeforeSnapshot int64 // highest sequence number that was certainly assigned before the snapshot of the last claim
 	lastAssigned           int64 // highest value that a claim has read from the sequence; it may have been assigned after the snapshot
@@ -59,6 +60,7 @@ type poll struct {
 	snapshot       snapshot
 	aboveXmax      int64         // number of open transactions that the snapshot does not list, because their ids are at or above its xmax
 	lastSequence   int64         // last sequence number that was assigned to an event; 0 if there is none
+	sequenceFile   uint32        // number of the sequence's file, which changes when the sequence is restarted
 	oldest         int64         // lowest sequence number in the index of new events; 0 if there is none
 	due            lanePositions // first event in each lane of the index of due events; zero if there is none
 	highestChanged int64         // highest sequence number of the events that the claim changed; 0 if there are none
@@ -128,15 +130,17 @@ func (f *frontier) lowestSequence() int64 {
 // there are more, the frontier does not move. This happens only if a transaction has that many savepoints, because each has an id.
 const maxTransactionsAboveXmax = 1000
 
-// isAheadOf reports whether the sequence or the clock is lower in p than an earlier claim has seen it. This happens after `truncate ...
-// restart identity`, or if events were copied into the table without setting the sequence.
+// isAheadOf reports whether the sequence or the clock has gone back since an earlier claim. This happens after `truncate ... restart
+// identity`, or if events were copied into the table without setting the sequence.
 func (f *frontier) isAheadOf(p *poll) bool {
-	return p.lastSequence > 0 && p.lastSequence < max(f.lastAssigned, f.assignedBeforeSnapshot) || p.now.Before(f.polledAt)
+	wasRestarted := f.sequenceFile != 0 && f.sequenceFile != p.sequenceFile // it may have reached its old value again
+	return wasRestarted || p.lastSequence > 0 && p.lastSequence < max(f.lastAssigned, f.assignedBeforeSnapshot) || p.now.Before(f.polledAt)
 }
 
 // after returns the frontier after a claim of new events.
 func (f *frontier) after(p *poll) frontier {
 	next := *f
+	next.sequenceFile = p.sequenceFile
 	if p.aboveXmax <= maxTransactionsAboveXmax {
 		next.openTransactions, next.polledAt = f.openAfter(p), p.now
 		next.assignedBeforeSnapshot = max(f.assignedBeforeSnapshot, f.lastAssigned, p.highestChanged)

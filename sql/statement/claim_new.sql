@@ -13,6 +13,7 @@
 --   snapshot                    which transactions had ended
 --   above_xmax                  the number of transactions that have begun with an id at or above the snapshot's xmax
 --   last_sequence               the last value of the sequence
+--   sequence_file               the number of the sequence's file, which changes when the sequence is restarted
 --   oldest                      the lowest sequence number in events_new; null if there is none
 --   lanes                       JSON: for each lane with events, the first one, and when the next unclaimed one is due
 --   has_paused_events           whether events wait for a resume; only checked if @start is 0
@@ -46,6 +47,7 @@ with poll as materialized (
 ), {{template "claim_candidates.sql" .}}, summary as materialized (
   select checked.*, now(), pg_current_snapshot()::text as snapshot, above_xmax, oldest, lanes,
          pg_sequence_last_value({{.sequence_literal}}::regclass) as last_sequence,
+         pg_relation_filenode({{.sequence_literal}}::regclass) as sequence_file,
          @start = 0 and exists (select from only {{.schema}}.events where waits_for = 'resume' and published_at is null) as has_paused_events
   from poll, checked
 )
