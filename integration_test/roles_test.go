@@ -92,7 +92,8 @@ func mayUseTheInboxAndNothingElse(t *testing.T, consumer string) {
 		}
 	}
 	for _, forbidden := range []string{
-		"select * from outbox.events", "truncate outbox.inbox", "update outbox.inbox set processed_at = now()",
+		"select * from outbox.events", "truncate outbox.inbox", "select outbox.cancel(gen_random_uuid())",
+		"update outbox.inbox set processed_at = now()",
 		"insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('order', '1', 'order.placed', '{}')",
 	} {
 		if _, err := conn.Exec(t.Context(), forbidden); err == nil {

@@ -74,6 +74,7 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 				"select outbox.enqueue('order', '1', 'order.placed', '{\"number\": 2}')",
 				"select outbox.enqueue('order', '1', 'order.placed', '{\"number\": 3}', available_at => '2000-01-01')",
 				"select outbox.enqueue('order', '1', 'nobody.wants', '{}')",
+				"select outbox.cancel(outbox.enqueue('order', '1', 'order.placed', '{}', available_at => 'infinity'))",
 				"select outbox.first_seen('billing', '0191e9a0-0000-7000-8000-000000000001')",
 				"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
 				"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",

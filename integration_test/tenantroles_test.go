@@ -32,6 +32,7 @@ func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 				"insert into $.events (aggregate_type, aggregate_id, event_type, payload) values ('a', '1', 'e', '{}')": true,
 
 				"select $.enqueue('a', '1', 'e', '{}')":       true,
+				"select $.cancel(gen_random_uuid())":          true,
 				"select $.first_seen('c', gen_random_uuid())": true,
 				"select $.pause(null, 'why')":                 false,
 				"select from $.events":                        false,

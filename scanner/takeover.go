@@ -29,6 +29,9 @@ type Takeover struct {
 	Events    []TakenEvent
 	HasClaims bool // whether any relay had claimed events
 	HasAbsent bool // whether one of these relays has no session; if that lasts, a later call takes over its events
+
+	HasSkipped bool // whether claims have skipped new events that an open call of cancel had locked; if so, call TakeOver again
+	MustClaim  bool // whether one of these calls was rolled back; if so, call ClaimNew
 }
 
 // TakenEvent is an event whose claim TakeOver has ended.
@@ -47,6 +50,8 @@ type claimedRow struct {
 	RelayNumber    int32
 	IsExpired      bool
 	IsAbsent       bool // whether the relay should hold its presence lock, and does not
+	WasSkipped     bool // whether the event is not claimed, but was locked
+	IsUnlocked     bool // whether that lock is gone
 
 	isLost bool // whether this relay has claimed the event, and does not have it in flight
 }
@@ -67,7 +72,17 @@ func (s *Scanner) TakeOver(ctx context.Context, expireLeases bool) (Takeover, er
 	if err != nil {
 		return Takeover{}, err
 	}
-	result := Takeover{HasClaims: len(claimed) > 0, HasAbsent: len(s.absentSince) > 0}
+	wasSkipped := func(r claimedRow) bool { return r.WasSkipped }
+	result := Takeover{
+		HasAbsent:  len(s.absentSince) > 0,
+		HasSkipped: slices.ContainsFunc(claimed, wasSkipped),
+		MustClaim:  slices.ContainsFunc(claimed, func(r claimedRow) bool { return r.IsUnlocked }),
+	}
+	if result.MustClaim {
+		s.scanned.CompareAndSwap(nil, &poll{}) // as after a scan, the next claim searches from the oldest new event
+	}
+	claimed = slices.DeleteFunc(claimed, wasSkipped)
+	result.HasClaims = len(claimed) > 0
 	wasStalled := time.Since(began) > max(s.opts.Lease/4, time.Second) // then renewals may have been stalled, too
 	abandoned := s.selectAbandoned(claimed, expireLeases && !wasStalled)
 	for _, e := range s.refused.dueForRetry(takingOver) {

@@ -16,15 +16,15 @@ end $$;
 -- functions.
 
 -- The migration has done this, but a dump without privileges (pg_dump --no-acl) loses it.
-revoke execute on function outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
+revoke execute on function outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
 
 -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
--- producers. They can't read events.
+-- producers. They may cancel scheduled events, but can't read events.
 grant usage on schema outbox to outbox_writer;
 grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
               payload_bytes, properties, mandatory)
   on outbox.events to outbox_writer;
-grant execute on function outbox.uuid_v7, outbox.enqueue to outbox_writer;
+grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel to outbox_writer;
 
 -- For the relay. It claims and marks events (select, update), and it prunes (delete). It reads the sequence to find out
 -- where the next claim has to start.
@@ -46,7 +46,7 @@ grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, ro
               payload_bytes, properties, mandatory)
   on outbox.events to outbox_operator;
 grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks, outbox.pauses to outbox_operator;
-grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume, outbox.search_start, outbox.next_of_key
+grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume, outbox.search_start, outbox.next_of_key
   to outbox_operator;
 
 -- For consumers. They record in the inbox which events they have handled, and prune the inbox.

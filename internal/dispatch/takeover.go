@@ -45,7 +45,10 @@ func (r *Relay) takeoverJob() periodic.Job {
 		}
 		guard.recordWrite()
 		checksLeft, hasFailed = checksLeft-1, false
-		if result.HasClaims {
+		if result.MustClaim {
+			r.requestPoll()
+		}
+		if result.HasClaims || result.HasSkipped {
 			checksLeft = checksAfterClaims
 		}
 		if result.HasAbsent || checksLeft == 0 {

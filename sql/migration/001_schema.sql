@@ -7,7 +7,7 @@ comment on column {{.schema}}.schema_version.oldest_relay is 'relays and command
 
 -- ==== Events ====
 --
--- The table of events, its indexes and triggers, and the function enqueue.
+-- The table of events, its indexes and triggers, and the functions enqueue and cancel.
 
 -- Returns a UUID of version 7 (RFC 9562): 48 bits for the time in milliseconds, 12 bits for the fraction of a millisecond (section 6.2,
 -- method 3), and random bits. Such ids are in the order of time. So inserts only write to the end of the primary key, which is in the
@@ -268,6 +268,49 @@ begin
      enqueue.bulk, enqueue.payload_bytes, enqueue.properties, enqueue.mandatory);
   return event_id;
 end $$;
+
+-- Cancels a scheduled event in the caller's transaction. The result is one of these:
+--   cancelled   the event is DISCARDED, and was never sent; also if it had been cancelled or discarded in time before
+--   too late    its time has come, or it was claimed or redelivered before
+--   unknown     there is no such event
+--
+-- The status alone does not prove that an event was never sent, because a crash of PostgreSQL can lose a claim. But relays claim no event
+-- before its time, and none that is locked. So cancel reads the clock after it has locked the row.
+create function {{.schema}}.cancel(id uuid) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+as $$
+declare
+  locked record;
+  locked_at timestamptz;
+  is_first boolean := false;
+begin
+  -- Other events are not locked, because relays would have to leave them alone until the caller's transaction ends.
+  select e.available_at, e.ordering_key, e.ordered_from into locked from only {{.schema}}.events e
+  where e.id = cancel.id and e.status = 'PENDING' and e.claimed_at is null and e.redeliveries = 0
+    and e.available_at <> e.created_at and e.available_at > clock_timestamp()
+  for no key update;
+  locked_at := clock_timestamp();
+  if not found or locked.available_at <= locked_at then
+    return coalesce((
+      select case when e.status = 'DISCARDED' and e.claimed_at is null and e.redeliveries = 0
+                    and e.available_at <> e.created_at and e.available_at > e.finished_at then 'cancelled' else 'too late' end
+      from only {{.schema}}.events e where e.id = cancel.id), 'unknown');
+  end if;
+  -- An event that was due a moment after its insert holds the later ones of its key even before its time.
+  if locked.ordering_key <> '' and locked.ordered_from is null then
+    is_first := cancel.id = (select next.id from {{.schema}}.next_of_key(locked.ordering_key, locked_at, at_most => 1) next);
+  end if;
+  update only {{.schema}}.events e
+  set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = locked_at,
+      timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+        'at', locked_at, 'outcome', 'discarded', 'by', session_user, 'text', 'cancelled by its producer'))
+  where e.id = cancel.id;
+  if is_first then -- without a notification, which would forbid two-phase commit; relays poll at the event's time anyway
+    perform {{.schema}}.release(array[locked.ordering_key::text], skip_dead => false);
+  end if;
+  return 'cancelled';
+end $$;
+revoke execute on function {{.schema}}.cancel from public; -- because it runs with the rights of the schema's owner
 
 -- ==== Order ====
 --
