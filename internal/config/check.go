@@ -14,6 +14,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
+const minScanInterval = 10 * time.Millisecond
+
 // After parsing, kong calls the AfterApply method of each group of settings. These methods check the settings, and add problems to the
 // Loader. They always return nil, because kong would skip the other groups after an error.
 
@@ -32,6 +34,8 @@ func (d *Database) AfterApply(l *Loader) error {
 	if err := sql.CheckSchemaName(d.Schema); err != nil {
 		l.AddProblem("schema", d.Schema, err.Error())
 	}
+	l.completeEntries(d)
+	l.database = d
 	return nil
 }
 
@@ -39,9 +43,7 @@ func (d *Database) AfterApply(l *Loader) error {
 func (b *Broker) AfterApply(l *Loader) error {
 	l.checkAMQPURLs(b)
 	l.checkTLS(b)
-	if len(b.Exchange) > 255 {
-		l.AddProblem("exchange", b.Exchange, fmt.Sprintf("must have at most 255 bytes (AMQP), not %d", len(b.Exchange)))
-	}
+	l.checkExchange(b.Exchange)
 	switch t := b.ExchangeType; {
 	case t == "" || strings.HasPrefix(t, "x-"):
 	default:
@@ -53,9 +55,7 @@ func (b *Broker) AfterApply(l *Loader) error {
 	if slices.Contains(b.DelayedExchanges, "") {
 		l.AddProblem("delayed-exchanges", b.DelayedExchanges, "must not contain an empty name")
 	}
-	if err := publisher.CheckRoutingKey(b.RoutingKey); err != nil {
-		l.AddProblem("routing-key", b.RoutingKey, err.Error())
-	}
+	l.checkRoutingKey(b.RoutingKey)
 	l.CheckOneOf("unroutable", b.Unroutable, "retry", "dead", "accept")
 	return nil
 }
@@ -65,9 +65,10 @@ func (r *Relay) AfterApply(l *Loader) error {
 	if r.HasListenURL() {
 		l.checkDatabaseURL("listen-url", r.ListenURL, r.ListenURLFile)
 	}
+	l.checkListenURLs(r)
 	l.CheckOneOf("wake", r.Wake, "notify", "none")
 	l.CheckOneOf("after-dead", r.AfterDead, "wait", "continue")
-	l.checkMin("scan-interval", r.ScanInterval, 10*time.Millisecond)
+	l.checkMin("scan-interval", r.ScanInterval, minScanInterval)
 	l.checkRange("batch-size", r.BatchSize, 1, 10_000)
 	l.checkRange("max-event-bytes", r.MaxEventBytes, 1, 512<<20)
 	l.checkRange("max-attempts", r.MaxAttempts, 1, math.MaxInt32) // the number of attempts is saved as an integer in SQL
@@ -98,6 +99,18 @@ func (r *Relay) AfterApply(l *Loader) error {
 		}
 	}
 	return nil
+}
+
+func (l *Loader) checkExchange(name string) {
+	if len(name) > 255 {
+		l.AddProblem("exchange", name, fmt.Sprintf("must have at most 255 bytes (AMQP), not %d", len(name)))
+	}
+}
+
+func (l *Loader) checkRoutingKey(template string) {
+	if err := publisher.CheckRoutingKey(template); err != nil {
+		l.AddProblem("routing-key", template, err.Error())
+	}
 }
 
 // checkMin adds a problem if value is less than minimum.

@@ -20,8 +20,10 @@ import (
 // PoolConfig returns the configuration of a connection pool for the database with the outbox. For each new connection, the pool reads the
 // URL from its file again, and also the files that the URL names, such as certificates.
 func (d *Database) PoolConfig() (*pgxpool.Config, error) {
-	return poolConfig("database-url", d.DatabaseURL, d.DatabaseURLFile)
+	return d.source().PoolConfig("database-url")
 }
+
+func (d *Database) source() Source { return Source{d.DatabaseURL, d.DatabaseURLFile} }
 
 // HasListenURL reports whether --listen-url or --listen-url-file is set. If so, the relay receives notifications over a connection with
 // this URL, and not with --database-url.
@@ -30,18 +32,21 @@ func (r *Relay) HasListenURL() bool { return r.ListenURL != "" || r.ListenURLFil
 // ListenURLConfig returns the configuration of connections to --listen-url. For each new connection, the URL is read from its file again.
 // Call ListenURLConfig only if [Relay.HasListenURL] returns true.
 func (r *Relay) ListenURLConfig() (*pgxpool.Config, error) {
-	return poolConfig("listen-url", r.ListenURL, r.ListenURLFile)
+	return Source{r.ListenURL, r.ListenURLFile}.PoolConfig("listen-url")
 }
 
-// poolConfig returns the configuration of a connection pool. The URL of the database is in the parameter url, or in a file if file is set.
-// flag is the name of the flag that sets the URL, such as database-url; error messages contain it.
-func poolConfig(flag, url, file string) (*pgxpool.Config, error) {
+// Source is the URL of a database, or the file that contains it. Outboxes with an equal Source are in the same database.
+type Source struct{ URL, File string }
+
+// PoolConfig returns the configuration of a connection pool. flag is the name of the flag that sets the URL, such as database-url; error
+// messages contain it.
+func (s Source) PoolConfig(flag string) (*pgxpool.Config, error) {
 	parseURL := func() (*pgxpool.Config, error) {
-		text, origin := url, "--"+flag
-		if file != "" {
-			origin = fmt.Sprintf("--%s-file, %s", flag, file)
+		text, origin := s.URL, "--"+flag
+		if s.File != "" {
+			origin = fmt.Sprintf("--%s-file, %s", flag, s.File)
 			var err error
-			if text, err = readValueFile(file); err != nil {
+			if text, err = readValueFile(s.File); err != nil {
 				return nil, fmt.Errorf("%s: %w", origin, err)
 			}
 		}

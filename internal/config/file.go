@@ -112,6 +112,14 @@ func (l *Loader) parseConfig(path string, text []byte) {
 		}
 		firstLine[name] = key.Line
 
+		if name == "outboxes" {
+			if node.Kind == yaml.SequenceNode && len(node.Content) > 0 {
+				l.parseEntries(path, node)
+			} else {
+				addProblem(key.Line, `outboxes must be a list with at least one entry, such as "- name: billing"`)
+			}
+			continue
+		}
 		flag := flagsByName()[name]
 		if flag == nil {
 			hint := ""

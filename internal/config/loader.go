@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,7 +28,14 @@ type Loader struct {
 	origins    map[string]string    // origin of each value, by flag name; values from the command line have no entry
 	hasProblem map[string]bool      // whether there is a problem with a setting, by flag name
 	problems   []string             // one line for each problem
+
+	entries    []*entryLoader // the list "outboxes" of the config file
+	database   *Database      // the command's settings of PostgreSQL, once they are checked
+	entryLabel string         // in the Loader of an entry, its name for messages, such as `outbox "billing"`
 }
+
+// durationHint is the reason for rejecting a duration that can't be parsed.
+const durationHint = "write a number and a unit, such as 500ms, 5s or 72h"
 
 // These are the origins of a setting's value, as error messages show them. For a value from the config file, they show the file and the
 // line instead.
@@ -52,8 +60,7 @@ func (l *Loader) Parser(cli any, options ...kong.Option) (*kong.Kong, error) {
 	options = append([]kong.Option{
 		kong.Bind(l),
 		kong.Resolvers(l),
-		kong.TypeMapper(reflect.TypeFor[time.Duration](), newMapper(l, time.ParseDuration,
-			"write a number and a unit, such as 500ms, 5s or 72h")),
+		kong.TypeMapper(reflect.TypeFor[time.Duration](), newMapper(l, time.ParseDuration, durationHint)),
 		kong.KindMapper(reflect.Int, newMapper(l, strconv.Atoi, "write a whole number, such as 20")),
 		kong.KindMapper(reflect.Bool, boolMapper{newMapper(l, strconv.ParseBool, "write true or false")}),
 		kong.KindMapper(reflect.String, newMapper(l, func(text string) (string, error) { return text, nil }, "")),
@@ -76,10 +83,14 @@ func (l *Loader) Parser(cli any, options ...kong.Option) (*kong.Kong, error) {
 
 // Err returns an *[Error] with all problems, or nil if there are none.
 func (l *Loader) Err() error {
-	if len(l.problems) == 0 {
+	problems := slices.Clone(l.problems)
+	for _, e := range l.entries {
+		problems = append(problems, e.problems...)
+	}
+	if len(problems) == 0 {
 		return nil
 	}
-	return &Error{Problems: l.problems}
+	return &Error{Problems: problems}
 }
 
 // AddProblem adds a problem with the value of a flag, for example:
@@ -106,8 +117,11 @@ func (l *Loader) CheckOneOf(flag, value string, choices ...string) {
 	l.AddProblem(flag, value, "must be "+strings.Join(choices[:last], ", ")+" or "+choices[last])
 }
 
-// fullName returns the names of a flag and of its environment variable: "--flag (VARIABLE)".
+// fullName returns the names of a flag and of its environment variable: "--flag (VARIABLE)". For an entry it names the outbox instead.
 func (l *Loader) fullName(flag string) string {
+	if l.entryLabel != "" {
+		return flag + " of " + l.entryLabel
+	}
 	if variable := l.envVars[flag]; variable != "" {
 		return fmt.Sprintf("--%s (%s)", flag, variable)
 	}

@@ -38,7 +38,9 @@ type Log struct {
 type Database struct {
 	DatabaseURL     string `name:"database-url" env:"DATABASE_URL" placeholder:"URL" help:"URL or keyword=value pairs of the PostgreSQL database with the outbox. If empty, libpq's environment variables are used, such as PGHOST."`
 	DatabaseURLFile string `name:"database-url-file" env:"DATABASE_URL_FILE" placeholder:"FILE" help:"File that contains only the value for --database-url. It is read again for each new connection, so that a changed password needs no restart."`
-	Schema          string `name:"schema" env:"OUTBOX_SCHEMA" default:"outbox" placeholder:"NAME" help:"Schema that contains the outbox's tables."`
+	Schema          string `name:"schema" env:"OUTBOX_SCHEMA" default:"outbox" placeholder:"NAME" help:"Schema that contains the outbox's tables. A pattern such as 'tenant_*' means one outbox for each matching schema."`
+
+	Outboxes []Entry `name:"outboxes" kong:"-"` // only the config file can set this list
 }
 
 // Broker contains the settings of RabbitMQ, and the exchange and the routing key of events that have none of their own.
@@ -50,7 +52,7 @@ type Broker struct {
 	AMQPKeyFile  string   `name:"amqp-key-file" env:"OUTBOX_AMQP_KEY_FILE" placeholder:"FILE" help:"PEM file with the private key of the client certificate."`
 	Exchange     string   `name:"exchange" env:"OUTBOX_EXCHANGE" default:"outbox" placeholder:"NAME" help:"Exchange to which the relay publishes events, unless an event names another one."`
 	ExchangeType string   `name:"exchange-type" env:"OUTBOX_EXCHANGE_TYPE" default:"topic" placeholder:"TYPE" help:"Type of the exchange: direct, topic, fanout, headers, or x-... of a plugin. The relay creates the exchange if it is missing, unless the type is empty."`
-	RoutingKey   string   `name:"routing-key" env:"OUTBOX_ROUTING_KEY" default:"{{.EventType}}" placeholder:"TEMPLATE" help:"Go template for the routing key, unless an event has its own. An event has the fields EventType, AggregateType, AggregateID, ID and Sequence."`
+	RoutingKey   string   `name:"routing-key" env:"OUTBOX_ROUTING_KEY" default:"{{.EventType}}" placeholder:"TEMPLATE" help:"Go template for the routing key, unless an event has its own. An event has the fields EventType, AggregateType, AggregateID, ID, Sequence and Outbox."`
 	Unroutable   string   `name:"unroutable" env:"OUTBOX_UNROUTABLE" default:"retry" placeholder:"POLICY" help:"What to do with an event if no queue is bound for it: retry, dead (do not retry), or accept (mark it as PUBLISHED). The column mandatory of an event takes precedence."`
 
 	DelayedExchanges []string `name:"delayed-exchanges" env:"OUTBOX_DELAYED_EXCHANGES" type:"names" placeholder:"NAME,..." help:"Exchanges of the type x-delayed-message, separated by commas. An event with the header x-delay is PUBLISHED although such an exchange returns it."`

@@ -28,13 +28,19 @@ func (l *Loader) checkDatabaseURL(flag, text, file string) {
 }
 
 // checkAMQPURLs adds a problem for the first URL that is wrong. It also adds one if certificates are set, but no URL uses TLS (amqps://).
-func (l *Loader) checkAMQPURLs(b *Broker) {
+// It checks the URLs of the entries, too, and reports whether any URL uses TLS.
+func (l *Loader) checkAMQPURLs(b *Broker) (hasTLS bool) {
+	for _, e := range l.entries {
+		if e.HasAMQPURL() && e.checkAMQPURLs(&Broker{AMQPURLs: e.AMQPURLs, AMQPURLFile: e.AMQPURLFile}) {
+			hasTLS = true
+		}
+	}
 	urls := b.AMQPURLs
 	addProblem := func(text, reason string) { l.AddProblem("amqp-url", text, reason) }
 	if b.AMQPURLFile != "" {
 		text, ok := l.readFlagFile("amqp-url", b.AMQPURLFile, len(urls) > 0)
 		if !ok {
-			return
+			return hasTLS
 		}
 		urls = splitURLs(text)
 		addProblem = func(_, reason string) { l.AddProblem("amqp-url-file", b.AMQPURLFile, valueInFile+reason) }
@@ -42,16 +48,16 @@ func (l *Loader) checkAMQPURLs(b *Broker) {
 	if len(urls) == 0 {
 		addProblem("", "must name at least one amqp:// or amqps:// URL")
 	}
-	hasTLS := false
 	for _, text := range urls {
 		uri, err := connection.ParseAMQPURL(text)
 		if err != nil {
 			addProblem(text, err.Error())
-			return
+			return hasTLS
 		}
 		hasTLS = hasTLS || uri.Scheme == "amqps"
 	}
 	if !hasTLS && b.AMQPCAFile+b.AMQPCertFile+b.AMQPKeyFile != "" {
 		addProblem(strings.Join(urls, ","), "has no amqps:// URL, so the files for TLS would not be used")
 	}
+	return hasTLS
 }

@@ -1,0 +1,99 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outbox-relay/outbox-relay/relay"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+// Choice contains the flag that chooses among many outboxes. A command embeds it after [Database]. If the flag names a single outbox, that
+// Database is changed to describe only this one.
+type Choice struct {
+	Outbox *string `name:"outbox" placeholder:"NAME" help:"Name of the outbox to work on, if --schema is a pattern or the config file lists outboxes. The command status prints the names."`
+
+	ChosenEntry *Entry `kong:"-"` // the entry that --outbox belongs to; nil if the flag is not set
+}
+
+// AfterApply looks up the outbox in the settings. It does not check whether its schema exists.
+func (c *Choice) AfterApply(l *Loader) error {
+	d := l.database
+	inheritsSchema := func(e *entryLoader) bool { return e.origins["schema"] == "" }
+	if len(l.entries) > 0 && l.originOf("schema") == onCommandLine && !slices.ContainsFunc(l.entries, inheritsSchema) {
+		l.AddProblem("schema", d.Schema, "has no effect, because each entry of outboxes has its own schema; use --outbox NAME")
+	}
+	if c.Outbox == nil || l.Err() != nil {
+		return nil
+	}
+	name := *c.Outbox
+	entryName, schema, hasSchema := "", name, true
+	if len(d.Outboxes) > 0 {
+		entryName, schema, hasSchema = strings.Cut(name, ".")
+	}
+	entries := d.Entries()
+	i := slices.IndexFunc(entries, func(e Entry) bool { return e.Name == entryName })
+	if i < 0 {
+		l.AddProblem("outbox", name, describeNames(entries))
+		return nil
+	}
+	e := &entries[i]
+	if !hasSchema {
+		schema = e.Schema
+	}
+	c.ChosenEntry = e
+	switch owner := d.FindOwner(e.Database, schema); {
+	case schema == e.Schema && sql.IsPattern(schema): // all outboxes of the entry
+	case owner == nil || sql.IsPattern(schema) || sql.CheckSchemaName(schema) != nil:
+		l.AddProblem("outbox", name, describeNames(entries))
+	case owner.OutboxName(schema) != name:
+		l.AddProblem("outbox", name, fmt.Sprintf("the outbox in this schema has the name %q", owner.OutboxName(schema)))
+	default:
+		*d = Database{DatabaseURL: e.Database.URL, DatabaseURLFile: e.Database.File, Schema: schema}
+	}
+	return nil
+}
+
+// describeNames returns the reason for rejecting an unknown name, with the first few valid names.
+func describeNames(entries []Entry) string {
+	const maxNames = 10
+	var names []string
+	for _, e := range entries[:min(len(entries), maxNames)] {
+		names = append(names, e.OutboxName(e.Schema))
+	}
+	if len(entries) > maxNames {
+		names = append(names, "and more")
+	}
+	return "there is no such outbox; the settings have " + strings.Join(names, ", ")
+}
+
+// OutboxName returns the name of the entry's outbox in a schema.
+func (e *Entry) OutboxName(schema string) string { return relay.OutboxName(e.Name, e.Schema, schema) }
+
+// HasMany reports whether the settings contain a list of outboxes or a pattern.
+func (d *Database) HasMany() bool { return len(d.Outboxes) > 0 || sql.IsPattern(d.Schema) }
+
+// Entries returns the list of outboxes, or if there is none, one entry without a name for the general settings.
+func (d *Database) Entries() []Entry {
+	if len(d.Outboxes) > 0 {
+		return d.Outboxes
+	}
+	return []Entry{{Schema: d.Schema, Database: d.source(), InheritsDatabase: true}}
+}
+
+// FindOwner returns the entry that a schema belongs to, or nil. As in the package relay, an entry that names the schema wins over patterns,
+// and an earlier pattern over a later one.
+func (d *Database) FindOwner(database Source, schema string) (owner *Entry) {
+	entries := d.Entries()
+	for i := range entries {
+		switch e := &entries[i]; {
+		case e.Database != database:
+		case e.Schema == schema:
+			return e
+		case owner == nil && sql.IsPattern(e.Schema) && sql.Matches(e.Schema, schema):
+			owner = e
+		}
+	}
+	return owner
+}
