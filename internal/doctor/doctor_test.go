@@ -112,6 +112,18 @@ func TestHealthy(t *testing.T) {
 	env.want(findings, "notifications", OK, "a test notification arrived")
 }
 
+// Citus sets max_prepared_transactions by itself. The test only pretends that it is loaded.
+func TestNoWarningAboutCommitsOfCitus(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	env.o.DatabaseConfig.RuntimeParams["citus.version"] = "13.2.0"
+	findings := env.examine()
+	env.want(findings, "PostgreSQL", OK, "version")
+	if slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == "two-phase commit" }) {
+		t.Errorf("%+v", findings)
+	}
+}
+
 // The messages that test the exchange and the confirms must not reach any queue, not even one that is bound for everything.
 func TestLeavesNoMessage(t *testing.T) {
 	t.Parallel()

@@ -23,6 +23,7 @@ type serverState struct {
 	Now           time.Time
 	Autovacuum    bool
 	MaxPrepared   int // maximum number of prepared transactions
+	HasCitus      bool
 }
 
 // checkServer checks the version and the settings of the PostgreSQL server, and compares its clock with that of this host.
@@ -54,7 +55,8 @@ func (c *checker) checkServer(ctx context.Context) {
 	if !server.Autovacuum {
 		c.add("autovacuum", Failure, "is off", "turn it on, because without it the outbox grows for ever")
 	}
-	if server.MaxPrepared > 0 && c.opts.ListenConfig != nil {
+	// Citus raises the limit for its own transactions on other nodes. The transaction that inserts into a local outbox is not prepared.
+	if server.MaxPrepared > 0 && !server.HasCitus && c.opts.ListenConfig != nil {
 		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails after an insert "+
 			"that notified a relay", server.MaxPrepared), "if services prepare transactions that insert events: run the relays with "+
 			"--wake=none, and: alter table "+c.eventsTable()+" disable trigger events_doorbell")
