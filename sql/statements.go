@@ -44,6 +44,7 @@ func ForRelay(schema string) (*Statements, error) { return load[Statements](temp
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
+	FindLock     string
 	FindSchemas  string
 	LockPresence string
 	SetDoorbells string

@@ -27,6 +27,8 @@ const (
 
 // Finding is the result of a check.
 type Finding struct {
+	Outbox string `json:"outbox,omitempty"` // set by the caller if there are many outboxes
+
 	Check  string `json:"check"` // the name of the check, such as "dead rows"
 	Level  Level  `json:"level"`
 	Text   string `json:"text"`         // what was found
@@ -123,8 +125,6 @@ func Examine(ctx context.Context, opts Options) ([]Finding, error) {
 func (c *checker) checkDatabase(ctx context.Context) {
 	c.pendingChecks = []func(context.Context){c.checkServer, c.checkSchema, c.checkNotifications}
 	for len(c.pendingChecks) > 0 {
-		check := c.pendingChecks[0]
-		c.pendingChecks = c.pendingChecks[1:]
 		if c.conn == nil || c.conn.IsClosed() { // pgx closes the connection when a check times out
 			var err error
 			if c.conn, err = connect(ctx, c.opts.DatabaseConfig); err != nil {
@@ -132,11 +132,18 @@ func (c *checker) checkDatabase(ctx context.Context) {
 				return
 			}
 		}
-		checkCtx, cancel := context.WithTimeout(ctx, c.timeout)
-		check(checkCtx)
-		cancel()
+		c.runNextCheck(ctx)
 	}
 	closeConn(ctx, c.conn)
+}
+
+// runNextCheck removes the first of c.pendingChecks, and runs it with a timeout.
+func (c *checker) runNextCheck(ctx context.Context) {
+	check := c.pendingChecks[0]
+	c.pendingChecks = c.pendingChecks[1:]
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	check(ctx)
 }
 
 // closeConn closes the connection, even if ctx is done. It waits up to a second for the server.

@@ -17,7 +17,6 @@ import (
 
 // The checks return a Warning if one of these limits is exceeded.
 const (
-	maxLateness          = time.Minute     // how late an event may be
 	maxTransactionAge    = 5 * time.Minute // how long a transaction may be open
 	maxLaterTransactions = 1_000_000       // how many transactions may begin while one is open
 	maxDeadRows          = 100_000         // how many dead rows the table may have; more are allowed if there are even more live rows
@@ -75,11 +74,11 @@ func (c *checker) checkEvents(ctx context.Context) {
 		c.add("events never due", Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",
 			"outbox-relay redeliver ID --reason WHY, or discard them")
 	}
-	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > maxLateness {
+	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > admin.MaxLateness {
 		c.add("oldest waiting event", Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
 			"outbox-relay list --status PENDING --oldest-first; outbox-relay show ID or the relay's log says why it waits")
 	} else {
-		c.addOK("oldest waiting event", "none is late by more than %s", maxLateness)
+		c.addOK("oldest waiting event", "none is late by more than %s", admin.MaxLateness)
 	}
 }
 

@@ -60,6 +60,7 @@ select status::text, n as events, extract(epoch from clock_timestamp() - oldest)
        (select coalesce(sum(n), 0)::bigint from counted where status = by_status.status and waits_for = 'resume') as paused,
        (select coalesce(sum(due), 0)::bigint from counted where status = by_status.status and waits_for = 'capacity') as bulk
 from by_status
+{{- if not .skip_published}}
 union all
 select 'PUBLISHED',
        case when small then (select count(*) from only {{.schema}}.events where published_at is not null)
@@ -69,3 +70,4 @@ from pg_class c
 join pg_stat_user_tables s on s.relid = c.oid
 cross join lateral (select pg_relation_size(c.oid) < 64 * 1024 * 1024 as small) size
 where c.oid = {{.table_literal}}::regclass
+{{- end}}
