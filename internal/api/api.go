@@ -29,11 +29,14 @@ type Options struct {
 	// rate can take hours. They end when the client disconnects.
 	ReadTimeout time.Duration
 	Logger      *slog.Logger
+
+	Outboxes *admin.Directory // replaces DB and Schema if the relay has many outboxes; otherwise nil
 }
 
 type server struct {
 	opts   Options
 	outbox *admin.Outbox
+	name   string // of the outbox, if it is one of many
 }
 
 // maxBodySize is the maximum size of a request's body in bytes. There is room for more than ten thousand ids.
@@ -41,11 +44,18 @@ const maxBodySize = 1 << 20
 
 // New returns the handler for all paths below /api/.
 func New(opts Options) (http.Handler, error) {
-	outbox, err := admin.New(opts.DB, opts.Schema)
-	if err != nil {
-		return nil, err
+	s := &server{opts: opts}
+	if opts.Outboxes == nil {
+		var err error
+		if s.outbox, err = admin.New(opts.DB, opts.Schema); err != nil {
+			return nil, err
+		}
 	}
-	s := &server{opts, outbox}
+	return s.requireAccess(http.HandlerFunc(s.serve)), nil
+}
+
+// routes returns the handler of the endpoints for s.outbox.
+func (s *server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /api/status", s.readHandler(s.status))
 	mux.Handle("GET /api/events", s.readHandler(s.list))
@@ -53,13 +63,13 @@ func New(opts Options) (http.Handler, error) {
 	mux.Handle("GET /api/events/{id}", s.readHandler(s.show))
 	mux.Handle("POST /api/redeliver", s.changeHandler(s.redeliver))
 	mux.Handle("POST /api/discard", s.changeHandler(s.discard))
-	mux.Handle("POST /api/pause", s.changeHandler(s.pauseEndpoint("pause", outbox.Pause)))
-	mux.Handle("POST /api/resume", s.changeHandler(s.pauseEndpoint("resume", outbox.Resume)))
+	mux.Handle("POST /api/pause", s.changeHandler(s.pauseEndpoint("pause", s.outbox.Pause)))
+	mux.Handle("POST /api/resume", s.changeHandler(s.pauseEndpoint("resume", s.outbox.Resume)))
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
 		writeError(w, &httpError{http.StatusNotFound, "unknown path or method; there is GET /api/status, /api/events, /api/events/ID and /api/held, " +
 			"and POST /api/redeliver, /api/discard, /api/pause and /api/resume"})
 	})
-	return s.requireAccess(mux), nil
+	return mux
 }
 
 // httpError is an error with its HTTP status code.
@@ -144,5 +154,10 @@ func (s *server) show(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, badRequest("the event's id must be a UUID")
 	}
-	return s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
+	d, err := s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
+	if err != nil {
+		return nil, err
+	}
+	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, s.name)
+	return d, nil
 }

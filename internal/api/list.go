@@ -51,13 +51,11 @@ func (s *server) listHeld(r *http.Request) (any, error) {
 	return s.outbox.ListHeld(r.Context(), limit)
 }
 
-// parseQuery returns the query parameters of the request. If a parameter is damaged or unknown, parseQuery returns an error. If it ignored
+// parseQuery returns the query parameters of the request. If a parameter is unknown, parseQuery returns an error. If it ignored
 // a misspelt filter, for example, the response would contain events that the client did not ask for.
 func parseQuery(r *http.Request, known ...string) (url.Values, error) {
-	q, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return nil, badRequest("the parameters in the URL are damaged: " + err.Error())
-	}
+	q := r.URL.Query() // serve has rejected damaged parameters
+	q.Del("outbox")
 	for name := range q {
 		if !slices.Contains(known, name) {
 			return nil, badRequest(fmt.Sprintf("there is no parameter %.50q; the parameters are %s", name, strings.Join(known, ", ")))

@@ -42,6 +42,7 @@ type ChangeFlags struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // UsageError is a mistake in the command line that is noticed only while the command runs. The program then ends with exit code 2, as after

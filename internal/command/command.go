@@ -10,12 +10,15 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -87,8 +90,24 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 	return c, nil
 }
 
-// connect opens a connection for a command that needs only one. The caller closes it with closeConn.
+// errManyOutboxes is the error of a command that works on one outbox, if the user has not chosen one.
+var errManyOutboxes = &UsageError{"the settings describe many outboxes: choose one with --outbox NAME (outbox-relay status lists them)"}
+
+// printForOutbox writes the output of write to w, and adds --outbox to the commands that it suggests. outbox is the value of this flag, or nil.
+func printForOutbox(w io.Writer, outbox *string, write func(io.Writer) error) error {
+	var text strings.Builder
+	if err := write(&text); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, admin.AddOutboxFlag(text.String(), orEmpty(outbox)))
+	return err
+}
+
+// connect opens a connection for a command that works on one outbox. The caller closes it with closeConn.
 func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
+	if d.HasMany() {
+		return nil, errManyOutboxes
+	}
 	c, err := singleConnConfig(d.PoolConfig())
 	if err != nil {
 		return nil, err
@@ -128,4 +147,14 @@ func closeConn(ctx context.Context, conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx)
+}
+
+// DescribeError returns the text of the error of a command. If the command has --outbox, so have the commands that the text suggests.
+func DescribeError(parsed *kong.Context, err error) string {
+	for _, flag := range parsed.Flags() {
+		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" {
+			return admin.AddOutboxFlag(err.Error(), orEmpty(name))
+		}
+	}
+	return err.Error()
 }

@@ -1,13 +1,16 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"text/tabwriter"
 
+	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
@@ -20,6 +23,7 @@ type DoctorCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 	config.Broker   `group:"RabbitMQ:"`
 	config.Relay    `group:"Relay:"`
 }
@@ -27,28 +31,11 @@ type DoctorCommand struct {
 // Run prints the result of each check, or with --output json one document, {"findings": [...], "failures": N}. It returns an error if a
 // check failed.
 func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
-	o := doctor.Options{
-		Schema: c.Schema, ScanInterval: c.ScanInterval,
-		Broker: publisher.Options{
-			URLs: c.ReadAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile,
-			Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey,
-			ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: 1, Instance: "outbox-relay doctor " + connection.InstanceName(false),
-			Logger: slog.New(slog.DiscardHandler),
-		},
+	examine, printText := c.examineOne, printFindings
+	if c.HasMany() {
+		examine, printText = c.examineAll, printCondensedFindings
 	}
-	var err error
-	if o.DatabaseConfig, err = singleConnConfig(c.PoolConfig()); err != nil {
-		return err
-	}
-	if c.Wake == "notify" {
-		o.ListenConfig = o.DatabaseConfig
-		if c.HasListenURL() {
-			if o.ListenConfig, err = singleConnConfig(c.ListenURLConfig()); err != nil {
-				return err
-			}
-		}
-	}
-	findings, err := doctor.Examine(ctx, o)
+	findings, err := examine(ctx)
 	if err != nil {
 		return err
 	}
@@ -62,12 +49,54 @@ func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 			Failures int              `json:"failures"`
 		}{findings, count[doctor.Failure]})
 	} else {
-		err = printFindings(env.Stdout, findings)
+		err = printText(env.Stdout, findings)
 	}
 	if err == nil && count[doctor.Failure] > 0 {
 		return fmt.Errorf("%d of %d checks failed", count[doctor.Failure], len(findings))
 	}
 	return err
+}
+
+// examineOne returns the findings of the only outbox, or of the chosen one.
+func (c *DoctorCommand) examineOne(ctx context.Context) ([]doctor.Finding, error) {
+	o, err := c.options(cmp.Or(c.ChosenEntry, &c.Entries()[0]), c.Schema)
+	if err != nil {
+		return nil, err
+	}
+	findings, err := doctor.Examine(ctx, o)
+	return nameFindings(findings, orEmpty(c.Outbox)), err
+}
+
+// options returns the options for checking the outbox of an entry in a schema.
+func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Options, err error) {
+	b := e.Broker(c.Broker)
+	o = doctor.Options{
+		Schema: schema, ScanInterval: cmp.Or(e.ScanInterval, c.ScanInterval),
+		Broker: publisher.Options{
+			URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
+			Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey,
+			ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: 1, Instance: "outbox-relay doctor " + connection.InstanceName(false),
+			Logger: slog.New(slog.DiscardHandler),
+		},
+	}
+	if o.DatabaseConfig, err = singleConnConfig(e.Database.PoolConfig("database-url")); err != nil || c.Wake != "notify" {
+		return o, err
+	}
+	o.ListenConfig = o.DatabaseConfig
+	if listen := e.ListenSource(&c.Relay); listen != (config.Source{}) {
+		o.ListenConfig, err = singleConnConfig(listen.PoolConfig("listen-url"))
+	}
+	return o, err
+}
+
+// nameFindings returns a copy of findings with the name of their outbox, also in the commands that they suggest. name may be empty.
+func nameFindings(findings []doctor.Finding, name string) []doctor.Finding {
+	named := slices.Clone(findings)
+	for i := range named {
+		f := &named[i]
+		f.Outbox, f.Text, f.Remedy = name, admin.AddOutboxFlag(f.Text, name), admin.AddOutboxFlag(f.Remedy, name)
+	}
+	return named
 }
 
 func printFindings(w io.Writer, findings []doctor.Finding) error {

@@ -42,6 +42,7 @@ type EnqueueCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // AfterApply checks the values without using the database. Kong calls it after parsing.

@@ -20,7 +20,7 @@ func (c *ListCommand) listHeld(ctx context.Context, env *Env, o *admin.Outbox) e
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(held)
 	}
-	return printHeld(env.Stdout, held)
+	return printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error { return printHeld(w, held) })
 }
 
 func printHeld(w io.Writer, held *admin.HeldKeys) error {

@@ -25,6 +25,7 @@ type ListCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // AfterApply checks the filters and the limit. Kong calls it after parsing.
@@ -64,7 +65,7 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(list)
 	}
-	err = printList(env.Stdout, list)
+	err = printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error { return printList(w, list) })
 	if err == nil && list.Unordered && c.Since == "" {
 		_, err = fmt.Fprintln(env.Stdout, "some ids are not of version 7, so this list is not in order of time; to see the newest events: --since 10m")
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -18,10 +20,17 @@ type MigrateCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // Run applies the missing migrations, and prints a line for each.
 func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
+	if c.HasMany() {
+		if c.Print || c.Grants {
+			return errManyOutboxes
+		}
+		return c.runAll(ctx, env)
+	}
 	if c.Print {
 		return sql.PrintMigrations(env.Stdout, c.Schema)
 	}
@@ -33,6 +42,11 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		return err
 	}
 	defer closeConn(ctx, conn)
-	err = sql.Migrate(ctx, conn, c.Schema, func(line string) { fmt.Fprintln(env.Stdout, line) })
+	return migrate(ctx, conn, c.Schema, func(line string) { fmt.Fprintln(env.Stdout, line) })
+}
+
+// migrate calls sql.Migrate, and adds a remedy to the error.
+func migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) error {
+	err := sql.Migrate(ctx, conn, schema, progress)
 	return explainMissingPrivilege(err, "connect as the role that owns the schema, or as the owner of the database if there is no schema yet")
 }

@@ -25,6 +25,7 @@ type PauseFlags struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // AfterApply checks the flags without using the database. Kong calls it after parsing.
@@ -72,7 +73,8 @@ func (c *PauseFlags) run(ctx context.Context, env *Env,
 	if result.Changed {
 		text = changedText
 	}
-	_, err = fmt.Fprintf(env.Stdout, "%s %s\n\n%s", admin.DescribeScope(c.EventType), text, formatPauses(result.Pauses))
+	_, err = fmt.Fprintf(env.Stdout, "%s %s\n\n%s", admin.DescribeScope(c.EventType), text,
+		admin.AddOutboxFlag(formatPauses(result.Pauses), orEmpty(c.Outbox)))
 	return err
 }
 

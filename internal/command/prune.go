@@ -20,6 +20,7 @@ type PruneCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // AfterApply sets the default of --older-than, and checks the value. Kong calls it after parsing.

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -43,7 +44,7 @@ func configureGC(lookupEnv func(string) (string, bool)) {
 }
 
 // Run relays events until ctx is done. If PostgreSQL or RabbitMQ is down when the relay starts, it waits. A schema that is missing or too
-// old is an error.
+// old is an error, unless it is one of many.
 func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	configureGC(env.LookupEnv)
 	log := env.Log
@@ -121,7 +122,42 @@ func (c *RunCommand) relayConfig() (*relay.Config, error) {
 		}
 		r.Listen.ConnConfig.AfterConnect = nil
 	}
-	return r, nil
+	r.Outboxes, err = c.relayOutboxes()
+	return r, err
+}
+
+// relayOutboxes converts the list of outboxes. Entries with the same URL get the same pointer, so that they share their connections.
+func (c *RunCommand) relayOutboxes() (outboxes []relay.Outbox, err error) {
+	pools := map[config.Source]*pgxpool.Config{}
+	poolConfig := func(source config.Source, flag string) (*pgxpool.Config, error) {
+		if pools[source] == nil {
+			pool, err := source.PoolConfig(flag)
+			if err != nil {
+				return nil, err
+			}
+			pool.ConnConfig.AfterConnect = nil // the relay prepares its sessions itself
+			pools[source] = pool
+		}
+		return pools[source], nil
+	}
+	for _, e := range c.Outboxes {
+		o := relay.Outbox{Name: e.Name, Schema: e.Schema, RoutingKey: e.RoutingKey, ScanInterval: e.ScanInterval}
+		if e.HasAMQPURL() {
+			o.ReadAMQPURLs = e.Broker(c.Broker).ReadAMQPURLs
+		}
+		if e.Exchange != nil {
+			o.Exchange, o.UseDefaultExchange = *e.Exchange, *e.Exchange == ""
+		}
+		o.Database, err = poolConfig(e.Database, "database-url")
+		if listen := e.ListenSource(&c.Relay); err == nil && listen != (config.Source{}) {
+			o.Listen, err = poolConfig(listen, "listen-url")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("outbox %q: %w", e.Name, err)
+		}
+		outboxes = append(outboxes, o)
+	}
+	return outboxes, nil
 }
 
 // notifySystemd sends a state to systemd, if systemd has started this process with Type=notify.

@@ -26,6 +26,7 @@ type ShowCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // AfterApply checks the id. Kong calls it after parsing.
@@ -51,6 +52,7 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
+	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, orEmpty(c.Outbox))
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(d)
 	}

@@ -3,12 +3,15 @@ package command
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"text/tabwriter"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
@@ -22,6 +25,7 @@ type StatusCommand struct {
 
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
 }
 
 // statuses explains each status, in the order of an event's life.
@@ -39,29 +43,43 @@ var statuses = []struct {
 
 // Run reads the status and prints it.
 func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
+	if c.HasMany() {
+		return c.runAll(ctx, env)
+	}
 	conn, err := connect(ctx, &c.Database)
 	if err != nil {
 		return err
 	}
 	defer closeConn(ctx, conn)
-	st, err := admin.ReadStatus(ctx, conn, c.Schema)
-	if err != nil {
-		return explainMissingPrivilege(err, "make the role a member of outbox_operator, which `outbox-relay migrate --grants` creates")
-	}
-	problems, err := doctor.FindProblems(ctx, conn, c.Schema, st.Relays)
+	st, err := readFullStatus(ctx, conn, c.Schema, orEmpty(c.Outbox))
 	if err != nil {
 		return err
 	}
 	if c.isJSON() {
-		return json.NewEncoder(env.Stdout).Encode(struct {
-			*admin.Status
-			Problems []doctor.Finding `json:"problems"`
-		}{st, problems})
+		return json.NewEncoder(env.Stdout).Encode(st)
 	}
-	if err := printStatus(env.Stdout, c.Schema, st); err != nil {
-		return err
+	return printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error {
+		return errors.Join(printStatus(w, c.Schema, st.Status), printProblems(w, st.Problems))
+	})
+}
+
+// fullStatus is the status of an outbox with the problems of its database.
+type fullStatus struct {
+	*admin.Status
+	Problems []doctor.Finding `json:"problems"`
+}
+
+// readFullStatus reads the status of the outbox in a schema. name is empty unless it is one of many.
+func readFullStatus(ctx context.Context, conn *pgx.Conn, schema, name string) (*fullStatus, error) {
+	st, err := admin.ReadStatus(ctx, conn, schema)
+	if err != nil {
+		return nil, explainMissingPrivilege(err, "make the role a member of outbox_operator, which `outbox-relay migrate --grants` creates")
 	}
-	return printProblems(env.Stdout, problems)
+	problems, err := doctor.FindProblems(ctx, conn, schema, st.Relays)
+	if err != nil {
+		return nil, err
+	}
+	return &fullStatus{st, nameFindings(problems, name)}, nil
 }
 
 func printProblems(w io.Writer, problems []doctor.Finding) error {

@@ -108,19 +108,19 @@ func sleep(ctx context.Context, d time.Duration) {
 }
 
 // viewPath matches the path of a view relative to /ui/, such as events/ID. It does not match URLs of other sites.
-var viewPath = regexp.MustCompile(`^[a-z]*(/[0-9a-f-]+)?$`)
+var viewPath = regexp.MustCompile(`^(outboxes/[^/]+/)?[a-z]*(/[0-9a-f-]+)?$`)
 
 // safeTarget returns target if it is the URL of a view relative to /ui/. Otherwise it returns "", the URL of the overview, so that a link
 // to the sign-in can't lead to another site.
 func safeTarget(target string) string {
 	u, err := url.Parse(target)
-	if err != nil || u.Scheme != "" || u.Host != "" || u.User != nil || !viewPath.MatchString(u.Path) {
+	if err != nil || u.Scheme != "" || u.Host != "" || u.User != nil || !viewPath.MatchString(u.EscapedPath()) {
 		return ""
 	}
 	if query := u.Query().Encode(); query != "" {
-		return u.Path + "?" + query
+		return u.EscapedPath() + "?" + query
 	}
-	return u.Path
+	return u.EscapedPath()
 }
 
 // rootURL returns the URL of /ui/ relative to the URL of the request, such as "../". Relative links also work behind a proxy that adds a

@@ -34,7 +34,7 @@ func BenchmarkMillion(b *testing.B) {
 		b.Fatal(err)
 	}
 	handler, err := web.New(web.Options{
-		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func() []web.Problem { return nil },
+		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []web.Problem { return nil },
 	})
 	if err != nil {
 		b.Fatal(err)

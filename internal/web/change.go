@@ -129,7 +129,7 @@ type progress struct {
 	Unchanged int64
 	Results   []admin.ChangeResult // results of the first unchanged events, with the reasons
 	Err       error                // the error that ended the change early, or nil
-	Root      string               // URL of /ui/ relative to the page
+	Root      string               // URL of the overview, relative to the page
 	Missing   int64                // number of events that were not found again, because their status has changed since the preview
 }
 
@@ -157,7 +157,7 @@ func (s *server) change(w http.ResponseWriter, r *http.Request) {
 	options := admin.ChangeOptions{
 		Reason: strings.TrimSpace(form.Get("reason")), OSUser: strings.TrimSpace(form.Get("by")), Queue: strings.TrimSpace(form.Get("queue")),
 	}
-	p := progress{Action: form.Get("action"), Root: rootURL(r)}
+	p := progress{Action: form.Get("action"), Root: rootURL(r) + outboxURL(s.name)}
 	p.Total, _ = strconv.ParseInt(form.Get("count"), 10, 64)
 	selection, err := s.selectEvents(r.Context(), p.Action, form["id"], readFilter(form))
 	if err == nil && options.Reason == "" {

@@ -77,5 +77,5 @@ func (s *server) findEvent(w http.ResponseWriter, r *http.Request) {
 		s.renderError(w, r, &pageError{http.StatusBadRequest, "An event's id is a UUID, such as 0191e9a0-0000-7000-8000-000000000001."})
 		return
 	}
-	redirect(w, r, "events/"+id.String())
+	redirect(w, r, outboxURL(s.name)+"events/"+id.String())
 }

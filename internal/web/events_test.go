@@ -123,7 +123,7 @@ func TestLockedTable(t *testing.T) {
 	var reads atomic.Int32
 	others := p.open("", func(o *web.Options) {
 		o.OperatorToken, o.ViewerToken, o.ReadTimeout = "", "", readTimeout
-		o.FindConnectionProblems = func() []web.Problem { reads.Add(1); return nil }
+		o.FindConnectionProblems = func(string) []web.Problem { reads.Add(1); return nil }
 	})
 	before := reads.Load()
 	for range 8 {

@@ -115,7 +115,7 @@ func (p *testPage) open(path string, change func(*web.Options)) *browser {
 	b := &browser{t: p.t}
 	o := web.Options{
 		DB: p.db, Schema: "outbox", OperatorToken: operatorToken, ViewerToken: viewerToken, Loopback: true, ReadTimeout: stacktest.Timeout,
-		FindConnectionProblems: func() []web.Problem { return p.problems }, Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
+		FindConnectionProblems: func(string) []web.Problem { return p.problems }, Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
 	}
 	if change != nil {
 		change(&o)

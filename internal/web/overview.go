@@ -21,16 +21,12 @@ type Problem struct {
 	IsSevere       bool   // whether the overview shows the problem in red, and before those that are not severe
 	IsBrokerOutage bool   // whether the relay can't use RabbitMQ
 
-	Link     string // URL of the view that shows more, relative to /ui/; may be empty
+	Link     string // URL of the view that shows more, relative to the overview; may be empty
 	LinkText string
 }
 
-const (
-	// maxLateness is how late an event may be before the overview shows this as a problem. deploy/chart/alerts.yml has the same limit.
-	maxLateness = time.Minute
-	// outageTimeout is the shorter timeout of the overview while the relay can't use PostgreSQL.
-	outageTimeout = 2 * time.Second
-)
+// outageTimeout is the shorter timeout of the overview while the relay can't use PostgreSQL.
+const outageTimeout = 2 * time.Second
 
 // overviewData is the data of the overview template.
 type overviewData struct {
@@ -62,13 +58,13 @@ var meanings = map[event.Status]string{
 // overview returns the data for the overview. Requests that arrive at the same time share one result. So they use only one of the page's
 // two database connections, even if many browsers show the overview, and the other one is free for other views.
 func (s *server) overview(r *http.Request) (any, error) {
-	data, _, _ := s.overviewReads.Do("", func() (any, error) { return s.readOverview(context.WithoutCancel(r.Context())), nil })
+	data, _, _ := s.overviewReads.Do(s.name, func() (any, error) { return s.readOverview(context.WithoutCancel(r.Context())), nil })
 	return data, nil
 }
 
 // readOverview reads the data of the overview. If the database can't be read, the data contains only problems with connections.
 func (s *server) readOverview(ctx context.Context) *overviewData {
-	data := overviewData{Problems: s.opts.FindConnectionProblems()}
+	data := overviewData{Problems: s.opts.FindConnectionProblems(s.name)}
 	data.BrokerDisconnected = slices.ContainsFunc(data.Problems, func(p Problem) bool { return p.IsBrokerOutage })
 	databaseIsDown := slices.ContainsFunc(data.Problems, func(p Problem) bool { return p.IsSevere && !p.IsBrokerOutage })
 	timeout := s.opts.ReadTimeout / 3
@@ -147,9 +143,9 @@ func (s *server) mainCauses(ctx context.Context, status *admin.Status) (map[even
 	return causes, err
 }
 
-// isLate reports whether the oldest event that should have been sent is late by more than maxLateness.
+// isLate reports whether the oldest event that should have been sent is late by more than admin.MaxLateness.
 func isLate(status *admin.Status) bool {
-	return status.OldestPendingAgeSeconds != nil && event.ToDuration(*status.OldestPendingAgeSeconds) > maxLateness
+	return status.OldestPendingAgeSeconds != nil && event.ToDuration(*status.OldestPendingAgeSeconds) > admin.MaxLateness
 }
 
 // eventProblems returns a problem for each kind of events that are not sent: DEAD, FAILED, late, paused, or held by an ordering key. causes

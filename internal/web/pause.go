@@ -39,6 +39,6 @@ func (s *server) pauseHandler(action string, apply func(context.Context, *string
 			s.renderError(w, r, err)
 			return
 		}
-		redirect(w, r, "pauses")
+		redirect(w, r, outboxURL(s.name)+"pauses")
 	}
 }

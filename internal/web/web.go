@@ -42,15 +42,18 @@ type Options struct {
 	// then says what to do.
 	ReadTimeout time.Duration
 	// FindConnectionProblems returns the current problems of the relay's connections to PostgreSQL and RabbitMQ. It must be safe for
-	// concurrent use.
-	FindConnectionProblems func() []Problem
+	// concurrent use. outbox is the name of one of many outboxes, or empty.
+	FindConnectionProblems func(outbox string) []Problem
 	Logger                 *slog.Logger
+
+	Outboxes *admin.Directory // replaces DB and Schema if the relay has many outboxes; otherwise nil
 }
 
 type server struct {
 	opts          Options
-	outbox        *admin.Outbox
-	overviewReads singleflight.Group // lets requests for the overview share the result if they arrive at the same time
+	outbox        *admin.Outbox       // nil in the server that lists many outboxes
+	name          string              // of the outbox, if it is one of many
+	overviewReads *singleflight.Group // lets requests for the overview share the result if they arrive at the same time
 }
 
 const (
@@ -67,7 +70,7 @@ var staticFiles embed.FS
 var templateFiles embed.FS
 
 // templates contains the HTML template of each view. The key is the name of the view.
-var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "overview", "pauses", "sign-in")
+var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "outboxes", "overview", "pauses", "sign-in")
 
 func parseTemplates(names ...string) map[string]*template.Template {
 	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(templateFiles, "templates/layout.html"))
@@ -80,11 +83,7 @@ func parseTemplates(names ...string) map[string]*template.Template {
 
 // New returns the handler for the path / and for all paths below /ui/.
 func New(opts Options) (http.Handler, error) {
-	outbox, err := admin.New(opts.DB, opts.Schema)
-	if err != nil {
-		return nil, err
-	}
-	s := &server{opts: opts, outbox: outbox}
+	s := &server{opts: opts, overviewReads: new(singleflight.Group)}
 	mux := http.NewServeMux()
 	redirectToPage := func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "ui/")
@@ -95,27 +94,45 @@ func New(opts Options) (http.Handler, error) {
 	mux.HandleFunc("GET /ui/sign-in", s.showSignIn)
 	mux.HandleFunc("POST /ui/sign-in", s.signIn)
 	mux.Handle("POST /ui/sign-out", s.formHandler(viewer, s.signOut))
-	mux.Handle("GET /ui/{$}", s.viewHandler("overview", s.overview))
-	mux.Handle("GET /ui/events", s.viewHandler("events", s.events))
-	mux.Handle("GET /ui/events/{id}", s.viewHandler("event", s.event))
-	mux.Handle("GET /ui/find", s.requireRole(viewer, s.findEvent))
-	mux.Handle("GET /ui/failures", s.viewHandler("failures", s.failures))
-	mux.Handle("GET /ui/audit", s.viewHandler("audit", s.audit))
-	mux.Handle("GET /ui/held", s.viewHandler("held", s.held))
-	mux.Handle("GET /ui/pauses", s.viewHandler("pauses", s.pauses))
-	mux.Handle("POST /ui/pause", s.formHandler(operator, s.pauseHandler("pause", outbox.Pause)))
-	mux.Handle("POST /ui/resume", s.formHandler(operator, s.pauseHandler("resume", outbox.Resume)))
-	mux.Handle("GET /ui/change", s.requireRole(operator, s.viewHandler("change", s.preview).ServeHTTP))
-	mux.Handle("POST /ui/change", s.formHandler(operator, s.change))
+	if opts.Outboxes != nil {
+		mux.Handle("GET /ui/{$}", s.viewHandler("outboxes", s.outboxes))
+		mux.Handle(outboxPrefix, s.requireRole(viewer, s.serveOutbox))
+		mux.HandleFunc("GET /ui/outboxes/{outbox}", func(w http.ResponseWriter, r *http.Request) { redirect(w, r, outboxURL(r.PathValue("outbox"))) })
+	} else {
+		var err error
+		if s.outbox, err = admin.New(opts.DB, opts.Schema); err != nil {
+			return nil, err
+		}
+		s.handleViews(mux, "/ui/")
+	}
 	files, err := fs.Sub(staticFiles, "static")
 	if err != nil {
 		return nil, err
 	}
 	mux.Handle("GET /ui/static/", http.StripPrefix("/ui/static/", http.FileServerFS(files)))
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		s.renderError(w, r, &pageError{http.StatusNotFound, "There is no such page."})
-	})
+	mux.HandleFunc("/", s.renderNotFound)
 	return s.protect(mux), nil
+}
+
+// handleViews adds the views and forms of s.outbox to mux, below the path prefix.
+func (s *server) handleViews(mux *http.ServeMux, prefix string) {
+	get, post := "GET "+prefix, "POST "+prefix
+	mux.Handle(get+"{$}", s.viewHandler("overview", s.overview))
+	mux.Handle(get+"events", s.viewHandler("events", s.events))
+	mux.Handle(get+"events/{id}", s.viewHandler("event", s.event))
+	mux.Handle(get+"find", s.requireRole(viewer, s.findEvent))
+	mux.Handle(get+"failures", s.viewHandler("failures", s.failures))
+	mux.Handle(get+"audit", s.viewHandler("audit", s.audit))
+	mux.Handle(get+"held", s.viewHandler("held", s.held))
+	mux.Handle(get+"pauses", s.viewHandler("pauses", s.pauses))
+	mux.Handle(post+"pause", s.formHandler(operator, s.pauseHandler("pause", s.outbox.Pause)))
+	mux.Handle(post+"resume", s.formHandler(operator, s.pauseHandler("resume", s.outbox.Resume)))
+	mux.Handle(get+"change", s.requireRole(operator, s.viewHandler("change", s.preview).ServeHTTP))
+	mux.Handle(post+"change", s.formHandler(operator, s.change))
+}
+
+func (s *server) renderNotFound(w http.ResponseWriter, r *http.Request) {
+	s.renderError(w, r, &pageError{http.StatusNotFound, "There is no such page."})
 }
 
 // pageError is an error with its HTTP status code.
@@ -183,11 +200,13 @@ func (s *server) requireRole(minRole Role, handle http.HandlerFunc) http.Handler
 // layoutData is the data of the layout template, which contains the parts that all views have in common.
 type layoutData struct {
 	View      string // name of the view
-	Root      string // relative URL from the page to /ui/, such as ../
+	Home      string // relative URL from the page to /ui/, such as ../
+	Root      string // relative URL from the page to the overview of its outbox
+	Outbox    string // name of the outbox, if it is one of many
 	Role      Role   // role of the user
 	CSRFToken string // text that each form must contain
 	HasTokens bool   // whether users have to sign in
-	Schema    string
+	Schema    string // empty if the view belongs to no outbox
 	Now       time.Time
 	Data      any // data of the view
 }
@@ -209,7 +228,14 @@ func (s *server) render(w http.ResponseWriter, r *http.Request, code int, name s
 
 func (s *server) newLayoutData(r *http.Request, view string, data any) *layoutData {
 	user := s.readSession(r)
-	return &layoutData{view, rootURL(r), user.role, user.csrfToken, s.hasTokens(), s.opts.Schema, time.Now().UTC(), data}
+	page := &layoutData{
+		View: view, Home: rootURL(r), Root: rootURL(r) + outboxURL(s.name), Outbox: s.name,
+		Role: user.role, CSRFToken: user.csrfToken, HasTokens: s.hasTokens(), Now: time.Now().UTC(), Data: data,
+	}
+	if s.outbox != nil {
+		page.Schema = s.opts.Schema
+	}
+	return page
 }
 
 // renderError sends a page that describes err. If err has none of the types below, it comes from the database, and the status code is 503
@@ -229,5 +255,5 @@ func (s *server) renderError(w http.ResponseWriter, r *http.Request, err error) 
 	case errors.Is(err, context.DeadlineExceeded):
 		text = timeoutMessage + " If you search, choose statuses other than PUBLISHED, or a shorter time."
 	}
-	s.render(w, r, code, "error", text)
+	s.render(w, r, code, "error", admin.AddOutboxFlag(text, s.name))
 }

@@ -1,5 +1,5 @@
-// Renews the overview every few seconds, while somebody looks at it and does not use it.
-const interval = 5000;
+// Renews the overview every few seconds, while somebody looks at it and does not use it. A view can set its own number of seconds.
+const interval = 1000 * (document.querySelector('main')?.dataset.renew || 5);
 
 async function renew() {
   await update();

@@ -1,0 +1,65 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/internal/admin"
+)
+
+// runAll migrates all outboxes, and goes on after a failure. Locked outboxes come last, so that the others do not wait for them. A lock is
+// no failure, because another process may be migrating, too.
+func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
+	var output sync.Mutex
+	var finished atomic.Int64
+	printProgress := func(t target, line string) {
+		output.Lock()
+		defer output.Unlock()
+		fmt.Fprintf(env.Stdout, "[%d done] %s: %s\n", finished.Load(), t.name, line)
+	}
+	migrateOne := func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
+		defer finished.Add(1)
+		return struct{}{}, migrate(ctx, conn, t.schema, func(line string) { printProgress(t, line) })
+	}
+	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
+		if err := admin.CheckNotLocked(ctx, conn, t.schema); err != nil {
+			return struct{}{}, err
+		}
+		return migrateOne(ctx, conn, t)
+	})
+	if err != nil {
+		return err
+	}
+	for i, r := range results {
+		if lock, ok := errors.AsType[*admin.LockError](r.err); ok {
+			printProgress(r.target, "may have to wait, because "+lock.Error())
+			results[i] = visitEach(ctx, r.server, []target{r.target}, migrateOne)[0]
+		}
+	}
+	return printMigrated(env, results)
+}
+
+// printMigrated lists the failures, and returns an error if there are any. Otherwise it prints the number of outboxes.
+func printMigrated(env *Env, results []visitResult[struct{}]) (err error) {
+	failed := 0
+	for _, r := range results {
+		if r.err != nil {
+			failed++
+			fmt.Fprintf(env.Stderr, "%s: FAILED: %s\n", r.name, admin.AddOutboxFlag(r.err.Error(), r.name))
+		}
+	}
+	switch {
+	case failed > 0:
+		return fmt.Errorf("%d of %s not migrated, see above; %d up to date", failed, formatOutboxCount(len(results)), len(results)-failed)
+	case len(results) == 0:
+		_, err = fmt.Fprintln(env.Stdout, noOutboxText)
+	default:
+		_, err = fmt.Fprintf(env.Stdout, "%s up to date\n", formatOutboxCount(len(results)))
+	}
+	return err
+}
