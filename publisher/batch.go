@@ -124,9 +124,7 @@ func (b *batch) publish(ctx context.Context, i int, now time.Time) (askAgain <-c
 // It returns the indices of the unconfirmed events, and the reason why they have no confirm. After a timeout it closes the session, because
 // a queue that gives no confirms soon keeps RabbitMQ from reading the later messages on the same channel.
 func (b *batch) collectConfirms(ctx context.Context, timeout time.Duration) (unconfirmed []int, cause error) {
-	// Unconfirmed events still count as in flight, because RabbitMQ may return them later. The channel for returned messages must have room
-	// for them.
-	defer func() { b.session.inFlight.Add(int64(len(unconfirmed)) - b.sentCount) }()
+	defer b.session.inFlight.Add(-b.sentCount)
 	w := &confirmWaiter{session: b.session, timeoutAt: b.lastSentAt + timeout}
 	for i, confirm := range b.confirms {
 		if confirm == nil {

@@ -65,6 +65,7 @@ type breaker struct {
 	log                  *slog.Logger
 	silentLog, rejectLog throttle.Throttle
 	retryRequests        chan event.WaitingFilter
+	timer                *time.Timer // fires when tick has to be called
 
 	mu        sync.Mutex
 	circuits  map[scope]*circuit
@@ -73,6 +74,7 @@ type breaker struct {
 	changed   chan struct{}                   // closed and replaced when a probe ends or is overdue
 	lists     map[string]map[string]*waitList // by budget and id
 	listCount int
+	ticksSoon bool          // whether timer fires within tickInterval
 	patience  time.Duration // added to minProbeTimeout; follows the time that RabbitMQ has lately needed to answer probes
 
 	logged     destination // the destination in the last warning
@@ -82,6 +84,7 @@ type breaker struct {
 func newBreaker(exchange string, log *slog.Logger) *breaker {
 	return &breaker{
 		exchange: exchange, log: log, retryRequests: make(chan event.WaitingFilter, 100), changed: make(chan struct{}),
+		timer:    time.NewTimer(memoryTime),
 		circuits: map[scope]*circuit{}, probes: map[*probe]struct{}{}, denials: map[probeGroup]int{}, lists: map[string]map[string]*waitList{},
 	}
 }
@@ -278,6 +281,7 @@ func (b *breaker) set(sc scope, s state, d time.Duration) *circuit {
 			delete(b.circuits, other)
 		}
 	}
+	b.tickSoon()
 	b.circuits[sc] = &circuit{state: s, since: time.Now(), until: time.Now().Add(d)}
 	return b.circuits[sc]
 }

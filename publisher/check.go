@@ -30,7 +30,7 @@ func Check(ctx context.Context, o Options) (*CheckResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := p.openSession(ctx, sessionOptions{maxInFlight: 1})
+	s, err := p.openSession(ctx, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ type probe struct {
 func (p *Publisher) runProbe(ctx context.Context, s *session, pr *probe, result chan<- event.Outcome) {
 	isAlone := false
 	if pr.needsConnection {
-		if own, err := p.openSession(ctx, sessionOptions{maxInFlight: 1}); err == nil {
+		if own, err := p.openSession(ctx, nil); err == nil {
 			defer own.close()
 			defer context.AfterFunc(ctx, func() { own.abort(errStopping) })()
 			s, isAlone = own, true

@@ -89,11 +89,11 @@ func reconnectDelay(backOff *backoff.ExponentialBackOff, err error) time.Duratio
 
 // connect opens a new main session, and declares the configured exchange.
 func (p *Publisher) connect(ctx context.Context) (*session, error) {
-	return p.openSession(ctx, sessionOptions{maxInFlight: p.opts.MaxInFlight, prepare: p.declareExchange, onBlocked: p.setBlocked})
+	return p.openSession(ctx, p.declareExchange)
 }
 
 // openSession connects to the first URL that accepts a connection. It begins with the URL that worked last.
-func (p *Publisher) openSession(ctx context.Context, o sessionOptions) (*session, error) {
+func (p *Publisher) openSession(ctx context.Context, prepare func(*session) error) (*session, error) {
 	endpoints, errs := p.opts.readEndpoints()
 	if errs != nil {
 		return nil, fmt.Errorf("reading the URL of RabbitMQ: %w", errs)
@@ -101,7 +101,7 @@ func (p *Publisher) openSession(ctx context.Context, o sessionOptions) (*session
 	for range endpoints {
 		n := p.nextEndpoint.Load() % int64(len(endpoints)) // there may be fewer endpoints than before
 		ep := endpoints[n]
-		s, err := p.opts.dialSession(ctx, ep, o)
+		s, err := p.dialSession(ctx, ep, prepare)
 		if err == nil {
 			return s, nil
 		}
@@ -162,7 +162,6 @@ func (p *Publisher) runSession(ctx context.Context, s *session) error {
 func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 	var replaceTimer <-chan time.Time // receives a value when the session has to be replaced; nil if no replacement is planned
 	backOff, replacedAt := newBackOff(minReplaceDelay, maxReplaceDelay), time.Now()
-	ticks := time.Tick(tickInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -170,8 +169,8 @@ func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 			return s
 		case <-s.lost:
 			return s
-		case now := <-ticks:
-			p.breaker.tick(now)
+		case <-p.breaker.timer.C:
+			p.breaker.tick(time.Now())
 		case <-p.newSessionNeeded:
 			if replaceTimer != nil {
 				continue

@@ -16,6 +16,11 @@ import (
 // handshakeTimeout is the maximum time for connecting and opening the channel. The URL's parameter connection_timeout overrides it.
 const handshakeTimeout = 10 * time.Second
 
+// maxReturns is the capacity of session.returns. If that channel were full, the AMQP client could drop a return (amqp091-go PR#349), and
+// the event would count as published. So the client's own goroutine empties it before each read from the socket, and it has room for all
+// messages that one read can complete: those in maxReadSize bytes and in a TLS record of 16 KiB.
+const maxReturns = 128
+
 var errStopping = errors.New("the relay is stopping")
 
 // session is one connection with its main channel, and channels for probes. If the connection or the main channel is closed, the session
@@ -30,7 +35,8 @@ type session struct {
 	socket   *socket
 	frameMax int // maximum size of an AMQP frame in bytes, as negotiated with RabbitMQ
 
-	probeChannels chan *channel // open channels that no probe uses now
+	returns       chan amqp.Return // ch.returns, which is needed before ch is open
+	probeChannels chan *channel    // open channels that no probe uses now
 
 	inFlight atomic.Int64   // number of events that were sent and have no outcome yet
 	batches  sync.WaitGroup // the calls of Publish that have sent events on this session, until all confirms are collected
@@ -45,21 +51,12 @@ type session struct {
 	openedAt     time.Time
 	blockedSince time.Time         // when RabbitMQ began to block publishers; only valid while blocked is true
 	blockedFor   time.Duration     // total time for which RabbitMQ blocked publishers earlier, before the current block
-	returnCounts map[uuid.UUID]int // number of messages taken from ch.returns for each event id, without those that takeReturn has reported
+	returnCounts map[uuid.UUID]int // number of messages taken from returns for each event id, without those that takeReturn has reported
 }
 
-// sessionOptions are the options of one session.
-type sessionOptions struct {
-	// maxInFlight is the maximum number of events that may be in flight. It is also the capacity of the channel for returned messages. If
-	// the channel were full for 5 seconds, the AMQP client would drop a return (amqp091-go PR#349), and the event would count as published.
-	maxInFlight int
-	prepare     func(*session) error          // called after the channel is opened, and before the session is used; may be nil
-	onBlocked   func(*session, amqp.Blocking) // called when RabbitMQ blocks or unblocks publishers; may be nil
-}
-
-// dialSession connects to an endpoint, and opens the channel. It gives up when ctx is done, or after handshakeTimeout. The URL's parameter
-// connection_timeout overrides handshakeTimeout.
-func (o *Options) dialSession(ctx context.Context, ep endpoint, opts sessionOptions) (*session, error) {
+// dialSession connects to an endpoint, opens the channel, and calls prepare unless it is nil. It gives up when ctx is done, or after
+// handshakeTimeout.
+func (p *Publisher) dialSession(ctx context.Context, ep endpoint, prepare func(*session) error) (*session, error) {
 	timeout := handshakeTimeout
 	if ms := ep.uri.ConnectionTimeout; ms > 0 {
 		timeout = time.Duration(ms) * time.Millisecond
@@ -69,22 +66,22 @@ func (o *Options) dialSession(ctx context.Context, ep endpoint, opts sessionOpti
 
 	s := &session{
 		endpoint: ep, openedAt: time.Now(), probeChannels: make(chan *channel, maxProbes), returnCounts: map[uuid.UUID]int{},
-		lost: make(chan struct{}), watchEnded: make(chan struct{}),
+		lost: make(chan struct{}), watchEnded: make(chan struct{}), returns: make(chan amqp.Return, maxReturns),
 	}
 	// The AMQP handshake ignores ctx, so the socket is closed when ctx is done. keepOpen prevents this. It returns false if the socket was
 	// already closed.
 	keepOpen := func() bool { return true }
-	err := s.dial(o, func(network, address string) (net.Conn, error) {
+	err := s.dial(&p.opts, func(network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		s.socket = newSocket(conn, o.ConfirmTimeout)
+		s.socket = newSocket(conn, p.opts.ConfirmTimeout, s.countReturns)
 		keepOpen = context.AfterFunc(ctx, s.socket.abort)
 		return s.socket, nil
 	})
 	if err == nil {
-		if err = s.openChannel(opts); err == nil && keepOpen() {
+		if err = s.openChannel(prepare, p.setBlocked); err == nil && keepOpen() {
 			return s, nil
 		}
 		s.close()
@@ -121,19 +118,19 @@ func (s *session) dial(o *Options, dial func(network, address string) (net.Conn,
 }
 
 // openChannel opens the AMQP channel in confirm mode, and starts the goroutine that runs watch.
-func (s *session) openChannel(opts sessionOptions) (err error) {
+func (s *session) openChannel(prepare func(*session) error, onBlocked func(*session, amqp.Blocking)) (err error) {
 	connClosed := s.conn.NotifyClose(make(chan *amqp.Error, 1))
 	blockings := s.conn.NotifyBlocked(make(chan amqp.Blocking, 16))
 	var channelClosed chan *amqp.Error
-	if s.ch, err = s.newChannel(opts.maxInFlight); err == nil {
+	if s.ch, err = s.newChannel(s.returns); err == nil {
 		channelClosed = s.ch.closed
 	}
-	go s.watch(connClosed, channelClosed, blockings, opts.onBlocked)
+	go s.watch(connClosed, channelClosed, blockings, onBlocked)
 	if err != nil {
 		return fmt.Errorf("opening a channel: %w", err)
 	}
-	if opts.prepare != nil {
-		return opts.prepare(s)
+	if prepare != nil {
+		return prepare(s)
 	}
 	return nil
 }
@@ -145,12 +142,12 @@ type channel struct {
 	returns chan amqp.Return // receives the messages that RabbitMQ returns because no queue is bound
 }
 
-func (s *session) newChannel(maxInFlight int) (*channel, error) {
+func (s *session) newChannel(returns chan amqp.Return) (*channel, error) {
 	ch, err := s.conn.Channel()
 	if err != nil {
 		return nil, err
 	}
-	return &channel{ch, ch.NotifyClose(make(chan *amqp.Error, 1)), ch.NotifyReturn(make(chan amqp.Return, maxInFlight))}, ch.Confirm(false)
+	return &channel{ch, ch.NotifyClose(make(chan *amqp.Error, 1)), ch.NotifyReturn(returns)}, ch.Confirm(false)
 }
 
 // takeProbeChannel returns an unused channel, or opens one. Send it to probeChannels after the confirm.
@@ -165,7 +162,7 @@ func (s *session) takeProbeChannel() (*channel, error) {
 			s.abort(errConfirmTimeout)
 		}
 	}).Stop()
-	return s.newChannel(1)
+	return s.newChannel(make(chan amqp.Return, 1))
 }
 
 // watch waits until the connection or the channel is closed, and then marks the session as lost. Meanwhile it records when RabbitMQ blocks
@@ -182,9 +179,7 @@ func (s *session) watch(
 				continue
 			}
 			s.setBlocked(b.Active)
-			if onBlocked != nil {
-				onBlocked(s, b)
-			}
+			onBlocked(s, b)
 		case err := <-connClosed:
 			s.markLost(closeCause(err))
 			return
@@ -266,16 +261,23 @@ func (s *session) unblockedTime() time.Duration {
 	return t
 }
 
+// countReturns empties s.returns. Any goroutine may call it.
+func (s *session) countReturns() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.returns) > 0 { // never blocks, because only this function receives
+		returned, _ := uuid.Parse((<-s.returns).MessageId) // no error, because the relay's messages have a UUID
+		s.returnCounts[returned]++
+	}
+}
+
 // takeReturn reports whether RabbitMQ returned an event because no queue is bound. Call it once for each message, after the confirm.
 // RabbitMQ sends the returned message before the confirm, so it has then arrived. Returned messages are counted for each event, because the
 // relay may send the same event twice.
 func (s *session) takeReturn(id uuid.UUID) bool {
+	s.countReturns()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.ch.returns) > 0 { // never blocks, because only this function receives
-		returned, _ := uuid.Parse((<-s.ch.returns).MessageId) // no error, because the relay's messages have a UUID
-		s.returnCounts[returned]++
-	}
 	if s.returnCounts[id] == 0 {
 		return false
 	}

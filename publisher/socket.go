@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net"
@@ -16,7 +17,12 @@ const (
 	// closeTimeout is the maximum time for sending the rest of the write buffer when a connection is closed, and for waiting for RabbitMQ's
 	// answer.
 	closeTimeout = time.Second
+	// maxReadSize is the maximum number of bytes in one read (see maxReturns).
+	maxReadSize = 4096
 )
+
+// writeBuffers contains empty write buffers, so that an idle socket need not keep one.
+var writeBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // socket is the network connection that the AMQP client uses. It adds a write buffer, so that the client's writes rarely block. RabbitMQ
 // may stop reading, for example during a memory alarm. Without the buffer the client would then block in a write, and hold locks that it
@@ -32,23 +38,24 @@ type socket struct {
 	writeTimeout time.Duration // the socket is closed if RabbitMQ reads nothing for this long
 	timedOut     atomic.Bool   // whether the socket was closed because of writeTimeout
 
+	beforeRead  func()       // called by Read
 	readTimeout atomic.Int64 // the socket is closed if RabbitMQ sends nothing for this long, in nanoseconds; 0 during the handshake
 	lastRead    atomic.Int64 // when Read last returned, as Unix time in nanoseconds
 
 	mu                sync.Mutex
-	stateChanged      sync.Cond // signaled when one of the next four fields has changed
-	buffer            []byte    // data that was written, but not sent to RabbitMQ yet
-	bufferIsUnlimited bool      // whether the buffer may grow beyond writeBufferSize, so that Write never blocks
-	closing           bool      // whether Close was called
-	closeErr          error     // why the socket is closed; nil if it is open
+	stateChanged      sync.Cond     // signaled when one of the next four fields has changed
+	buffer            *bytes.Buffer // data that was written, but not sent to RabbitMQ yet; nil if there is none
+	bufferIsUnlimited bool          // whether the buffer may grow beyond writeBufferSize, so that Write never blocks
+	closing           bool          // whether Close was called
+	closeErr          error         // why the socket is closed; nil if it is open
 
 	flushEnded chan struct{} // closed when flush has returned
 }
 
 // newSocket returns a socket that uses conn, and starts the goroutine that sends the write buffer. This goroutine ends after Close or
 // abort.
-func newSocket(conn net.Conn, writeTimeout time.Duration) *socket {
-	s := &socket{Conn: conn, writeTimeout: writeTimeout, flushEnded: make(chan struct{})}
+func newSocket(conn net.Conn, writeTimeout time.Duration, beforeRead func()) *socket {
+	s := &socket{Conn: conn, writeTimeout: writeTimeout, beforeRead: beforeRead, flushEnded: make(chan struct{})}
 	s.stateChanged.L = &s.mu
 	go s.flush()
 	return s
@@ -58,40 +65,42 @@ func newSocket(conn net.Conn, writeTimeout time.Duration) *socket {
 func (s *socket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.buffer) >= writeBufferSize && !s.bufferIsUnlimited && s.closeErr == nil {
+	for s.buffer != nil && s.buffer.Len() >= writeBufferSize && !s.bufferIsUnlimited && s.closeErr == nil {
 		s.stateChanged.Wait()
 	}
 	if s.closeErr != nil {
 		return 0, s.closeErr
 	}
-	s.buffer = append(s.buffer, p...)
+	if s.buffer == nil {
+		s.buffer = writeBuffers.Get().(*bytes.Buffer)
+	}
 	s.stateChanged.Broadcast()
-	return len(p), nil
+	return s.buffer.Write(p)
 }
 
 // flush sends the data in the buffer to RabbitMQ until the socket is closed. After Close it first sends the rest of the buffer.
 func (s *socket) flush() {
 	defer close(s.flushEnded)
-	var sending []byte
 	for {
 		s.mu.Lock()
-		for len(s.buffer) == 0 && !s.closing && s.closeErr == nil {
+		for s.buffer == nil && !s.closing && s.closeErr == nil {
 			s.stateChanged.Wait()
 		}
-		if len(s.buffer) == 0 || s.closeErr != nil {
+		if s.buffer == nil || s.closeErr != nil {
 			s.mu.Unlock()
 			s.abort()
 			return
 		}
-		sending, s.buffer = s.buffer, sending[:0]
+		sending := s.buffer
+		s.buffer = nil
 		s.stateChanged.Broadcast()
 		s.mu.Unlock()
-		if err := s.send(sending); err != nil {
+		if err := s.send(sending.Bytes()); err != nil {
 			s.fail(err)
 			return
 		}
-		if cap(sending) > 2*writeBufferSize {
-			sending = nil // a very large message was sent, so free its memory
+		if sending.Reset(); sending.Cap() <= 2*writeBufferSize { // the memory of a very large message is freed
+			writeBuffers.Put(sending)
 		}
 	}
 }
@@ -140,7 +149,8 @@ func (s *socket) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	n, err := s.Conn.Read(p)
+	s.beforeRead()
+	n, err := s.Conn.Read(p[:min(len(p), maxReadSize)])
 	s.lastRead.Store(time.Now().UnixNano())
 	if err != nil {
 		s.abort()

@@ -23,7 +23,7 @@ func TestSocketFreesAWaitingWrite(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			near, peer := net.Pipe() // has no buffer
-			s := newSocket(near, time.Minute)
+			s := newSocket(near, time.Minute, func() {})
 			defer func() {
 				s.abort()
 				s.wait()
@@ -55,7 +55,7 @@ func TestSocketClosesWhenAllIsSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // so that closeTimeout does not end while the machine is busy
 		near, peer := net.Pipe()
-		s := newSocket(near, time.Minute)
+		s := newSocket(near, time.Minute, func() {})
 		if _, err := s.Write([]byte("farewell")); err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func TestSocketClosesWhenAllIsSent(t *testing.T) {
 func TestSocketGivesUpAPeerThatTakesNothing(t *testing.T) {
 	t.Parallel()
 	near, peer := net.Pipe()
-	s := newSocket(near, 20*time.Millisecond)
+	s := newSocket(near, 20*time.Millisecond, func() {})
 	defer func() {
 		s.abort()
 		s.wait()

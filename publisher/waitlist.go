@@ -63,6 +63,7 @@ func (b *breaker) list(id string) *waitList {
 	if b.lists[budget][id] == nil {
 		b.lists[budget][id] = &waitList{id: id, budget: budget, isShared: strings.Contains(id, "/*"), createdAt: time.Now()}
 		b.listCount++
+		b.tickSoon()
 	}
 	return b.lists[budget][id]
 }
@@ -166,7 +167,15 @@ func (b *breaker) request(l *waitList, n int) bool {
 	}
 }
 
-// tick hands out turns, and removes old circuits and empty lists. Call it once in each tickInterval.
+// tickSoon lets the timer fire within tickInterval.
+func (b *breaker) tickSoon() {
+	if !b.ticksSoon {
+		b.ticksSoon = true
+		b.timer.Reset(tickInterval)
+	}
+}
+
+// tick hands out turns, and removes old circuits and empty lists. It sets the timer only if some are left.
 func (b *breaker) tick(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -204,6 +213,11 @@ func (b *breaker) tick(now time.Time) {
 				next.turns = max(next.turns, maxDenials)
 			}
 		}
+	}
+	if b.ticksSoon = false; len(b.lists) > 0 {
+		b.tickSoon()
+	} else if len(b.circuits) > 0 {
+		b.timer.Reset(memoryTime)
 	}
 }
 

@@ -77,7 +77,11 @@ func (s *simulation) claim(rows []*waitingRow, limit int) (passed int) {
 func (s *simulation) run(seconds int) {
 	for range seconds {
 		time.Sleep(time.Second)
-		s.tick(time.Now())
+		select {
+		case now := <-s.timer.C:
+			s.tick(now)
+		default:
+		}
 		s.claim(s.bySecond[time.Now().Unix()], 0)
 		for len(s.retryRequests) > 0 {
 			r := <-s.retryRequests
@@ -167,6 +171,9 @@ func TestBreakerForgets(t *testing.T) {
 		time.Sleep(memoryTime)
 		if s.run(600); len(s.circuits)+len(s.lists)+len(s.probes) > 0 {
 			t.Errorf("%d circuits and %d budgets are left", len(s.circuits), len(s.lists))
+		}
+		if s.timer.Stop() {
+			t.Error("the timer still runs")
 		}
 	})
 }

@@ -1,0 +1,61 @@
+package publisher
+
+import (
+	"runtime"
+	"testing"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+)
+
+// A process may have hundreds of publishers. Each has sent a megabyte here.
+func TestIdlePublisherNeedsLittleMemory(t *testing.T) { // not parallel, because it measures the whole process
+	url, events := stacktest.NewVhost(t), newEvents("a", 100)
+	for i := range events {
+		events[i].Payload = make([]byte, 10_000)
+	}
+	used := func() int {
+		runtime.GC()
+		runtime.GC() // the second one frees the buffers in pools
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc + m.StackInuse)
+	}
+	declareQueue(t, openChannel(t, url), "all", "amq.topic", "#", map[string]any{"x-max-length": 0})
+	o := options(url)
+	o.Exchange, o.ExchangeType = "amq.topic", ""
+	const publishers = 30
+	before := used()
+	for range publishers {
+		b := start(t, o)
+		b.want(b.publish(events...), "100 acked")
+	}
+	each := (used() - before) / publishers >> 10
+	runtime.KeepAlive(events)
+	t.Logf("%d KiB of heap and stacks for each publisher", each)
+	if each > 150 { // stacks are larger with the race detector
+		t.Error("that is too much")
+	}
+}
+
+func TestReturnsOfOneReadFitTheirChannel(t *testing.T) {
+	t.Parallel()
+	_, smallest, err := newMessageBuilder("", nil).build(&event.Event{RoutingKey: ptr("")}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const returnFrame, tlsRecord = 17 + len("NO_ROUTE"), 16 << 10
+	const headerFrame = 8 + 14 // without any property
+	size := returnFrame + headerFrame + tableSize(smallest.Headers) + len(smallest.MessageId)
+	if n := (tlsRecord+maxReadSize)/size + 1; n > maxReturns {
+		t.Errorf("one read can complete %d returns of %d bytes", n, size)
+	}
+}
+
+func TestReturnsAreKeptUntilSomebodyAsks(t *testing.T) {
+	t.Parallel()
+	b := start(t, options(stacktest.NewVhost(t)))
+	await := b.Publish(t.Context(), newEvents("a", 5000))
+	b.want(b.publish(newEvents("a", 1)...), "1 returned") // its confirm comes after all those returns
+	b.want(await(t.Context()), "5000 returned")
+}
