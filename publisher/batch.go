@@ -29,15 +29,6 @@ type batch struct {
 	lastSentAt time.Duration                // session.unblockedTime() when the last event was sent; the confirm timeout begins then
 }
 
-// unsentOutcomes returns the outcomes of events that were not sent. They have the verdict Unsent and the given reason.
-func unsentOutcomes(events []event.Event, reason string) []event.Outcome {
-	outcomes := make([]event.Outcome, len(events)) // Unsent is the zero value of the verdict
-	for i := range outcomes {
-		outcomes[i].Reason = reason
-	}
-	return outcomes
-}
-
 // send publishes the events, except those that the breaker postpones. If RabbitMQ does not read from the connection, send may block until
 // ctx is done. The caller holds publishMu.
 func (b *batch) send(ctx context.Context) {
@@ -123,15 +114,14 @@ func (b *batch) publish(ctx context.Context, i int, now time.Time) (askAgain <-c
 // collectConfirms waits for the confirms of all events that were sent on the main channel, and sets the outcomes of the confirmed events.
 // It returns the indices of the unconfirmed events, and the reason why they have no confirm. After a timeout it closes the session, because
 // a queue that gives no confirms soon keeps RabbitMQ from reading the later messages on the same channel.
-func (b *batch) collectConfirms(ctx context.Context, timeout time.Duration) (unconfirmed []int, cause error) {
+func (b *batch) collectConfirms(ctx context.Context) (unconfirmed []int, cause error) {
 	defer b.session.inFlight.Add(-b.sentCount)
-	w := &confirmWaiter{session: b.session, timeoutAt: b.lastSentAt + timeout}
 	for i, confirm := range b.confirms {
 		if confirm == nil {
 			continue
 		}
 		if cause == nil {
-			cause = w.wait(ctx, confirm)
+			cause = b.session.awaitConfirm(ctx, confirm, b.lastSentAt+b.opts.ConfirmTimeout)
 		}
 		outcome, confirmed := b.outcome(i)
 		if !confirmed {
@@ -167,16 +157,11 @@ func (b *batch) collectConfirms(ctx context.Context, timeout time.Duration) (unc
 // only if the channel is still open.
 func (b *batch) outcome(i int) (_ event.Outcome, confirmed bool) {
 	e, confirm := &b.events[i], b.confirms[i]
-	select {
-	case <-confirm.Done():
-	default:
-		return event.Outcome{}, false
-	}
 	switch {
+	case !isClosed(confirm.Done()), !confirm.Acked() && b.session.ch.IsClosed():
+		return event.Outcome{}, false
 	case confirm.Acked() && !b.session.takeReturn(e.ID):
 		return event.Outcome{Verdict: event.Acked}, true
-	case !confirm.Acked() && b.session.ch.IsClosed():
-		return event.Outcome{}, false
 	}
 	return confirmedOutcome(b.builder.destinationOf(e), confirm.Acked(), true), true
 }
@@ -195,44 +180,25 @@ func confirmedOutcome(dest destination, isAcked, isReturned bool) event.Outcome 
 	return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: fmt.Sprintf("no queue is bound to %s (312 NO_ROUTE)", dest)}
 }
 
-// confirmWaiter waits for the confirms of a batch, one after another. There is one timeout for the whole batch. The time for which RabbitMQ
-// blocks publishers does not count.
-type confirmWaiter struct {
-	session   *session
-	timeoutAt time.Duration // value of session.unblockedTime() at which the wait times out; this clock stops while RabbitMQ blocks publishers
-	timer     *time.Timer   // wakes up wait when it may have timed out; nil until wait has to block
-}
-
-// wait waits until RabbitMQ has confirmed or rejected an event, and then returns nil. It returns an error if the connection is lost, the
-// timeout is over, or ctx is done. It also returns nil if the channel was closed, because the AMQP client then unblocks all waits.
-func (w *confirmWaiter) wait(ctx context.Context, confirm *amqp.DeferredConfirmation) error {
-	select {
-	case <-confirm.Done():
-		return nil
-	default:
-	}
-	if w.timer == nil {
-		w.timer = time.NewTimer(w.timeLeft())
-	}
-	for {
-		if w.timeLeft() <= 0 && !w.session.blocked.Load() && !w.session.isLost() {
+// awaitConfirm waits until RabbitMQ has confirmed or rejected an event, or the channel is closed, and then returns nil. It returns an error
+// if the session is lost, ctx is done, or unblockedTime reaches timeoutAt. So the time for which RabbitMQ blocks publishers does not count.
+func (s *session) awaitConfirm(ctx context.Context, confirm *amqp.DeferredConfirmation, timeoutAt time.Duration) error {
+	for !isClosed(confirm.Done()) {
+		left := timeoutAt - s.unblockedTime()
+		if left <= 0 && !s.blocked.Load() && !s.isLost() {
 			return errConfirmTimeout
 		}
 		select {
 		case <-confirm.Done():
-			return nil
-		case <-w.session.lost:
-			return w.session.lossCause
+		case <-time.After(max(left, 100*time.Millisecond)):
+		case <-s.lost:
+			return s.lossCause
 		case <-ctx.Done():
 			return errStopping
-		case <-w.timer.C:
-			w.timer.Reset(max(w.timeLeft(), 100*time.Millisecond))
 		}
 	}
+	return nil
 }
-
-// timeLeft returns the time until the wait times out.
-func (w *confirmWaiter) timeLeft() time.Duration { return w.timeoutAt - w.session.unblockedTime() }
 
 // unknownOutcome returns the outcome of an event that was sent but not confirmed. cause is the reason why no confirm came.
 func unknownOutcome(cause error) event.Outcome {

@@ -14,7 +14,8 @@ import (
 const (
 	maxCircuits = 20_000 // limits the memory; a forgotten circuit only costs another probe
 	maxProbes   = 190    // at the same time; each needs a channel
-	probeShare  = 8      // a probeGroup may use one in so many of the free channels
+	probeShare  = 8      // a probeGroup may use one in so many of the free channels for one pattern of routing keys,
+	groupShare  = 2      // and one in so many for all its patterns
 	maxDenials  = 50     // in a second, for each probeGroup; each costs RabbitMQ a channel and a log entry
 
 	deniedTime = 250 * time.Millisecond // how long a denial also applies to other events
@@ -26,12 +27,11 @@ const (
 type state uint8
 
 const (
-	untried  state = iota // the next event is sent as a probe
-	closed                // RabbitMQ has answered the probe, so events are sent on the main channel
-	halfOpen              // the probe is in flight, and other events wait in memory for its result
-	denied                // open, because RabbitMQ has denied the probe; other events get the same outcome
-	silent                // open, because the probe's confirm is overdue; other events wait in the table
-	split                 // some routing keys of the exchange are denied or silent, so each has a circuit of its own
+	untried state = iota // the next event is sent as a probe, and others wait in memory for its result
+	closed               // RabbitMQ has answered the probe, so events are sent on the main channel
+	denied               // open, because RabbitMQ has denied the probe; other events get the same outcome
+	silent               // open, because the probe's confirm is overdue; other events wait in the table
+	split                // some routing keys of the exchange are denied or silent, so each has a circuit of its own
 )
 
 // scope names a circuit: an exchange, one of its routing keys, or a single event that may have closed the main channel.
@@ -43,19 +43,23 @@ type scope struct {
 
 func exchangeScope(d destination) scope { return scope{destination: destination{exchange: d.exchange}} }
 
+func keyScope(d destination) scope { return scope{destination: d, isKey: true} }
+
 type circuit struct {
 	state           state
 	since, until    time.Time     // when the state began, and when the circuit is forgotten
 	denial          event.Outcome // only if the state is denied
-	hasSilentKey    bool          // only if the state is split: whether a queue gave no confirms
+	probeTimeout    time.Duration // only if split because of a silent queue; follows the time that RabbitMQ has lately needed for probes
 	needsConnection bool          // only for a single event: whether it may have closed the whole connection
 }
+
+func (c *circuit) is(s state) bool { return c != nil && c.state == s }
 
 // probeGroup identifies probes that share limits. Events of one type usually go to the same queues, so faulty ones can't use up the probes
 // that other types need.
 type probeGroup struct {
 	exchange, eventType string // exchange is empty unless it is split
-	isRetry             bool
+	isRetry             bool   // whether the event or its routing key has failed before
 }
 
 // breaker decides for each event whether it is sent on the main channel, as a probe, or not now (docs/design.md, "The circuit breaker").
@@ -69,13 +73,12 @@ type breaker struct {
 
 	mu        sync.Mutex
 	circuits  map[scope]*circuit
-	probes    map[*probe]struct{}             // the probes in flight
+	probes    map[*probe]time.Time            // the probes in flight, and when they began
 	denials   map[probeGroup]int              // since the last tick
 	changed   chan struct{}                   // closed and replaced when a probe ends or is overdue
 	lists     map[string]map[string]*waitList // by budget and id
 	listCount int
-	ticksSoon bool          // whether timer fires within tickInterval
-	patience  time.Duration // added to minProbeTimeout; follows the time that RabbitMQ has lately needed to answer probes
+	ticksSoon bool // whether timer fires within tickInterval
 
 	logged     destination // the destination in the last warning
 	loggedList *waitList   // its list, whose end is logged, too
@@ -85,7 +88,7 @@ func newBreaker(exchange string, log *slog.Logger) *breaker {
 	return &breaker{
 		exchange: exchange, log: log, retryRequests: make(chan event.WaitingFilter, 100), changed: make(chan struct{}),
 		timer:    time.NewTimer(memoryTime),
-		circuits: map[scope]*circuit{}, probes: map[*probe]struct{}{}, denials: map[probeGroup]int{}, lists: map[string]map[string]*waitList{},
+		circuits: map[scope]*circuit{}, probes: map[*probe]time.Time{}, denials: map[probeGroup]int{}, lists: map[string]map[string]*waitList{},
 	}
 }
 
@@ -101,91 +104,82 @@ type decision struct {
 func (b *breaker) admit(e *event.Event, dest destination, now time.Time) decision {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	sc := exchangeScope(dest)
-	c, own := b.find(sc, now), b.find(scope{event: e.ID}, now)
-	group := probeGroup{eventType: e.Type, isRetry: e.Attempt > 1}
-	exchange, key := c, b.find(scope{destination: dest, isKey: true}, now)
-	isSplit := exchange != nil && exchange.state == split
-	if isSplit || key != nil && key.state != closed {
-		sc, group.exchange = scope{destination: dest, isKey: true}, dest.exchange
-		if c = key; c != nil && c.state == closed && c.since.Before(exchange.since) {
-			c = nil
-		}
+	exchange, key, own := b.find(exchangeScope(dest), now), b.find(keyScope(dest), now), b.find(scope{event: e.ID}, now)
+	sc, c, works := exchangeScope(dest), exchange, exchange.is(closed) || exchange == nil && dest.exchange == b.exchange
+	keyHasFailed := key.is(denied) || key.is(silent)
+	if exchange.is(split) || keyHasFailed {
+		sc, c, works = keyScope(dest), key, key.is(closed) && !key.since.Before(exchange.since)
 	}
-	works := c != nil && c.state == closed || c == nil && !sc.isKey && dest.exchange == b.exchange
-	switch {
-	case c == nil:
-	case c.state == halfOpen:
-		return decision{askAgain: b.changed}
-	case c.state == denied && now.Sub(c.since) < deniedTime:
+	if c.is(denied) && now.Sub(c.since) < deniedTime {
 		return decision{outcome: c.denial}
-	case c.state == silent:
-		return decision{outcome: b.waitForConfirms(e, dest)}
-	case c.state == closed:
+	}
+	if c.is(closed) {
 		c.until = now.Add(memoryTime)
 	}
-	needsProbe := !works || own != nil
-	if needsProbe {
-		if d, limited := b.limitProbes(e, dest, group); limited {
+	d := decision{send: true}
+	if !works || own != nil {
+		p := &probe{event: *e, dest: dest, scope: sc, group: probeGroup{eventType: e.Type, isRetry: e.Attempt > 1 || keyHasFailed}}
+		if sc.isKey {
+			p.group.exchange, p.pattern = dest.exchange, keyPattern(e, dest.routingKey)
+		}
+		if works {
+			p.scope = scope{event: e.ID}
+		}
+		if own != nil { // an event that is itself in doubt needs its verdict, however late
+			p.needsConnection = own.needsConnection
+		} else if exchange != nil {
+			p.timeout = exchange.probeTimeout
+		}
+		if d = b.admitProbe(p); d.probe == nil {
 			return d
 		}
 	}
-	if own != nil && own.needsConnection { // one at a time, because they may have to use the main connection
-		for p := range b.probes {
-			if p.needsConnection && p.overdueList == "" {
-				return decision{askAgain: b.changed}
-			}
-		}
+	switch {
+	case key.is(silent) && !b.listOf(e, dest).takeTurn():
+		return decision{outcome: b.waitForConfirms(e, dest)}
+	case !key.is(silent) && e.Nacked && !b.listOf(e, dest).takeTurn():
+		return decision{outcome: b.wait(b.listFor(e, dest), "")}
+	case d.probe != nil:
+		b.probes[d.probe] = time.Now()
 	}
-	if e.Nacked || e.WaitedFor != "" && !works {
-		if l := b.listOf(e, dest); !l.takeTurn() {
-			return decision{outcome: b.wait(l, "")}
-		}
-	}
-	if !needsProbe {
-		return decision{send: true}
-	}
-	p := &probe{event: *e, dest: dest, scope: sc, group: group, needsConnection: own != nil && own.needsConnection}
-	p.startedAt, p.wasDenied = time.Now(), key != nil && key.state == denied
-	if isSplit && exchange.hasSilentKey && own == nil { // an event that is itself in doubt needs its verdict, however late
-		p.timeout = minProbeTimeout + b.patience
-	}
-	b.probes[p] = struct{}{}
-	if !works {
-		p.circuit = b.set(sc, halfOpen, memoryTime)
-	}
-	return decision{probe: p}
+	return d
 }
 
-// limitProbes reports whether a group can't have another probe now, and what to do with the event instead.
-func (b *breaker) limitProbes(e *event.Event, dest destination, group probeGroup) (_ decision, limited bool) {
-	if b.denials[group] >= maxDenials {
-		reason := "not tried yet, because RabbitMQ denies many other destinations: " + dest.String()
-		return decision{outcome: b.wait(b.list(untriedBudget+"/"), reason)}, true
+// admitProbe decides whether p can run beside the probes in flight, or what to do with its event instead.
+func (b *breaker) admitProbe(p *probe) decision {
+	if b.denials[p.group] >= maxDenials {
+		return decision{outcome: b.wait(b.list(overflowList), "not tried yet, because RabbitMQ denies many other destinations: "+p.dest.String())}
 	}
-	used, endsSoon := 0, false
-	for p := range b.probes {
-		if p.group == group {
-			used++
+	room, endsSoon := maxProbes-len(b.probes), false
+	for other := range b.probes {
+		isOverdue := other.overdueList != ""
+		switch {
+		case other.scope == p.scope && isOverdue:
+			return decision{outcome: b.waitForConfirms(&p.event, p.dest)}
+		case other.scope == p.scope, other.needsConnection && p.needsConnection && !isOverdue: // these may have to use the main connection
+			return decision{askAgain: b.changed}
+		case other.group == p.group && other.pattern == p.pattern:
+			room -= probeShare
+		case other.group == p.group:
+			room -= groupShare
 		}
-		endsSoon = endsSoon || p.overdueList == "" && (p.group == group || len(b.probes) == maxProbes)
+		endsSoon = endsSoon || !isOverdue && (other.group == p.group || len(b.probes) == maxProbes)
 	}
 	switch {
-	case used*probeShare < maxProbes-len(b.probes):
-		return decision{}, false
+	case room > 0:
+		return decision{probe: p}
 	case endsSoon:
-		return decision{askAgain: b.changed}, true
+		return decision{askAgain: b.changed}
 	}
-	return decision{outcome: b.waitForConfirms(e, dest)}, true
+	return decision{outcome: b.waitForConfirms(&p.event, p.dest)}
 }
 
 // suspect records that an event got no confirm on the main channel. Whatever may be the cause has to pass a probe again.
 func (b *breaker) suspect(e *event.Event, dest destination, cause error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	c := b.find(exchangeScope(dest), time.Now())
 	switch {
-	case isExchangeDenied(cause) && (c == nil || c.state != split):
+	case isExchangeDenied(cause) && !b.find(exchangeScope(dest), time.Now()).is(split):
 		b.set(exchangeScope(dest), untried, memoryTime)
 	case isExchangeDenied(cause), isTopicDenied(cause), isConfirmTimeout(cause):
 		b.split(dest, isConfirmTimeout(cause)).since = time.Now() // routing keys that worked until now are probed again
@@ -201,8 +195,8 @@ func (b *breaker) recordOverdue(p *probe) event.Outcome {
 	defer b.signalChange()
 	delete(b.circuits, scope{event: p.event.ID}) // so that it does not delay another batch for the whole confirm timeout
 	o := b.waitForConfirms(&p.event, p.dest)
-	o.Verdict, p.overdueList, p.scope = event.Unknown, o.Destination, scope{destination: p.dest, isKey: true}
-	p.circuit = b.set(p.scope, silent, memoryTime)
+	o.Verdict, p.overdueList, p.scope = event.Unknown, o.Destination, keyScope(p.dest)
+	b.set(p.scope, silent, memoryTime)
 	if b.silentLog.Allow() {
 		b.logged, b.loggedList = p.dest, b.list(o.Destination)
 		b.log.Warn("a destination gives no confirms: its events wait, one is tried at a time",
@@ -216,12 +210,12 @@ func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.signalChange()
-	delete(b.probes, p)
-	if p.timeout > 0 && (cause == nil || isCausedByEvent(cause)) { // grows in steps, because a silent queue that wakes up answers very late
-		b.patience = max(b.patience, min(4*time.Since(p.startedAt), 3*p.timeout)-minProbeTimeout)
+	now := time.Now()
+	if c := b.find(exchangeScope(p.dest), now); c.is(split) && (cause == nil || isCausedByEvent(cause)) {
+		c.probeTimeout = max(c.probeTimeout, min(4*now.Sub(b.probes[p]), 3*p.timeout)) // in steps, because a queue that wakes up answers very late
 	}
-	isCurrent := p.circuit != nil && b.circuits[p.scope] == p.circuit
-	if isCurrent {
+	delete(b.probes, p)
+	if isCausedByEvent(cause) && b.find(p.scope, now).is(silent) { // a denial is an answer, too
 		delete(b.circuits, p.scope)
 	}
 	switch {
@@ -230,17 +224,17 @@ func (b *breaker) recordProbe(p *probe, o event.Outcome, cause error) {
 		b.set(exchangeScope(p.dest), denied, deniedTime).denial = o
 	case isTopicDenied(cause):
 		b.denials[p.group]++
-		if !p.wasDenied { // more new routing keys may follow
+		if !b.find(keyScope(p.dest), now).is(denied) { // more new routing keys may follow
 			b.split(p.dest, false)
 		}
-		b.set(scope{destination: p.dest, isKey: true}, denied, memoryTime).denial = o
+		b.set(keyScope(p.dest), denied, memoryTime).denial = o
 	case isCausedByEvent(cause):
 		b.set(scope{event: p.event.ID}, untried, memoryTime).needsConnection = !isOnlyChannelClosed(cause)
 	case cause == nil:
-		delete(b.circuits, scope{event: p.event.ID})
-		if isCurrent {
+		if !b.find(p.scope, now).is(split) {
 			b.set(p.scope, closed, memoryTime)
 		}
+		delete(b.circuits, scope{event: p.event.ID})
 		if p.overdueList != "" {
 			b.recordAccepted(b.list(p.overdueList), 1)
 		}
@@ -256,10 +250,12 @@ func (b *breaker) waitForConfirms(e *event.Event, dest destination) event.Outcom
 // split keeps the exchange of dest split for splitTime, and returns its circuit.
 func (b *breaker) split(dest destination, isSilent bool) *circuit {
 	c := b.find(exchangeScope(dest), time.Now())
-	if c == nil || c.state != split {
+	if !c.is(split) {
 		c = b.set(exchangeScope(dest), split, splitTime)
 	}
-	c.until, c.hasSilentKey = time.Now().Add(splitTime), c.hasSilentKey || isSilent
+	if c.until = time.Now().Add(splitTime); isSilent {
+		c.probeTimeout = max(c.probeTimeout, minProbeTimeout)
+	}
 	return c
 }
 

@@ -283,7 +283,7 @@ func TestThousandsOfWrongExchanges(t *testing.T) {
 	if channels < maxDenials || channels > wrong/5 {
 		t.Errorf("%d channels were closed", channels)
 	}
-	if r := stacktest.Await(t, b.RetryRequests(), "the next events are requested"); r.Limit != maxDenials {
+	if r := stacktest.Await(t, b.RetryRequests(), "the next events are requested"); r.Destination != overflowList {
 		t.Error(r)
 	}
 	b.wantLogged("lost the connection", 0)

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -19,12 +20,10 @@ const minProbeTimeout = 250 * time.Millisecond
 type probe struct {
 	event           event.Event
 	dest            destination
-	scope           scope
-	circuit         *circuit // the circuit that the probe decides, or nil if only the event itself is in doubt
+	scope           scope // the circuit that the probe decides
 	group           probeGroup
-	startedAt       time.Time
+	pattern         string        // of the routing key, if that has a circuit of its own
 	timeout         time.Duration // how long the batch waits; 0 means the confirm timeout
-	wasDenied       bool          // whether RabbitMQ has denied the routing key before
 	needsConnection bool          // whether the event is sent on a connection of its own
 	overdueList     string        // id of the event's waitList if the confirm is overdue
 }
@@ -75,13 +74,8 @@ func (p *Publisher) sendProbe(ctx context.Context, s *session, pr *probe, onTime
 	if err != nil {
 		return event.Outcome{Reason: "no channel to RabbitMQ: " + err.Error(), RetryAfter: tickInterval}, amqp.ErrClosed
 	}
-	timeout := p.opts.ConfirmTimeout
-	if pr.timeout > 0 {
-		timeout = min(timeout, pr.timeout)
-	}
-	for ; ; timeout = p.opts.ConfirmTimeout {
-		w := &confirmWaiter{session: s, timeoutAt: s.unblockedTime() + timeout}
-		cause = w.wait(context.WithoutCancel(ctx), confirm)
+	for timeout := cmp.Or(pr.timeout, p.opts.ConfirmTimeout); ; timeout = p.opts.ConfirmTimeout {
+		cause = s.awaitConfirm(context.WithoutCancel(ctx), confirm, s.unblockedTime()+min(timeout, p.opts.ConfirmTimeout))
 		if cause == nil || s.isLost() || !onTimeout() {
 			break
 		}

@@ -67,3 +67,41 @@ func TestForbiddenKeySplitsItsExchangeOnlyOnce(t *testing.T) {
 		}
 	})
 }
+
+// sendToSilentKeys offers one event for each of n routing keys. No probe gets a confirm.
+func (s *simulation) sendToSilentKeys(format string, n int) {
+	for i := range n {
+		if p := s.admitKey(fmt.Sprintf(format, i)).probe; p != nil {
+			s.recordOverdue(p)
+		}
+	}
+}
+
+func TestHealthyKeyBesideSilentOnesOfItsType(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		silent, healthy string
+		keys, sessions  int
+	}{
+		{"eu.%04d", "us.0001", 5000, 1},
+		{"tenant%d", "tenant99", 60, 1},
+		{"tenant.%04d", "tenant.9999", 100, 6},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSimulation(nil)
+			s.suspect(nil, destination{exchange: "outbox"}, errConfirmTimeout)
+			for range test.sessions {
+				for p := range s.probes {
+					s.recordProbe(p, unknownOutcome(errStopping), errStopping)
+				}
+				for range 3 {
+					s.sendToSilentKeys(test.silent, test.keys)
+					s.run(1)
+				}
+			}
+			if d := s.admitKey(test.healthy); d.probe == nil {
+				t.Errorf("%+v: %+v", test, d)
+			}
+		})
+	}
+}

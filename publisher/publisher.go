@@ -26,6 +26,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -168,7 +169,7 @@ func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
 	defer p.publishMu.Unlock()
 	s := p.session.Load()
 	if s == nil {
-		outcomes := unsentOutcomes(events, "not connected to RabbitMQ: "+p.State().Reason)
+		outcomes := slices.Repeat([]event.Outcome{{Verdict: event.Unsent, Reason: "not connected to RabbitMQ: " + p.State().Reason}}, len(events))
 		return func(context.Context) []event.Outcome { return outcomes }
 	}
 	s.batches.Add(1)
@@ -188,7 +189,7 @@ func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
 
 // await waits for the outcomes of a batch, tells the breaker, and returns them.
 func (p *Publisher) await(ctx context.Context, b *batch) []event.Outcome {
-	unconfirmed, cause := b.collectConfirms(ctx, p.opts.ConfirmTimeout)
+	unconfirmed, cause := b.collectConfirms(ctx)
 	for _, i := range unconfirmed {
 		b.outcomes[i] = unknownOutcome(cause)
 		p.breaker.suspect(&b.events[i], p.builder.destinationOf(&b.events[i]), cause)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"text/template"
 
@@ -11,6 +12,8 @@ import (
 )
 
 const defaultRoutingKey = "{{.EventType}}"
+
+var threeDigits = regexp.MustCompile(`\d\D*\d\D*\d`)
 
 // routingKeyFunc returns the routing key for an event that has none of its own. Several goroutines may call it at the same time.
 type routingKeyFunc func(*event.Event) (string, error)
@@ -66,4 +69,16 @@ func parseRoutingKey(text string) (routingKeyFunc, error) {
 		}
 		return key.String(), nil
 	}, nil
+}
+
+// keyPattern returns the routing key of an event with a * for each word that looks like an id: the aggregate id, or a word with three digits
+// or more. Keys with the same pattern probably lead to the same queues.
+func keyPattern(e *event.Event, routingKey string) string {
+	words := strings.Split(routingKey, ".")
+	for i, word := range words {
+		if word == e.AggregateID || threeDigits.MatchString(word) {
+			words[i] = "*"
+		}
+	}
+	return strings.Join(words, ".")
 }

@@ -208,9 +208,11 @@ func (s *session) markLost(cause error) {
 	})
 }
 
-func (s *session) isLost() bool {
+func (s *session) isLost() bool { return isClosed(s.lost) }
+
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-s.lost:
+	case <-c:
 		return true
 	default:
 		return false

@@ -1,7 +1,6 @@
 package publisher
 
 import (
-	"maps"
 	"math/rand/v2"
 	"net/url"
 	"strings"
@@ -13,13 +12,11 @@ import (
 const (
 	tickInterval      = time.Second
 	maxBudgetsPerTick = 20   // limits the retries if many exchanges have waiting events
-	maxBudgets        = 1000 // further exchanges share sharedBudget
-	maxKeyLists       = 32   // if an exchange has this many lists, further routing keys share a list for each event type
-	maxTypeLists      = 128  // if it has this many, further event types share one list
+	maxBudgets        = 1000 // further exchanges share overflowList
+	maxKeyLists       = 32   // if an exchange has this many lists, further routing keys share theirs (see listFor)
 	maxLists          = 2000 // if all exchanges together have this many, each gets at most one more
 
-	sharedBudget  = "*other"
-	untriedBudget = "*untried" // for events that exceeded maxDenials
+	overflowList = "*other/" // also for events that exceeded maxDenials
 
 	emptyAfter   = 10 * time.Second      // a list counts as empty if no event has come for so long after a request
 	waitPerEvent = 20 * time.Millisecond // so about 100 events of a long list are due in a second
@@ -33,7 +30,6 @@ type waitList struct {
 	events      int    // estimated number of events
 	turns       int
 	isShared    bool // whether the list is for several routing keys
-	isChosen    bool // whether the list got the turn of the last tick
 	isAccepted  bool // whether RabbitMQ accepted the last retry
 	createdAt   time.Time
 	nextTurnAt  time.Time // the list with the earliest time gets the next turn
@@ -76,17 +72,22 @@ func (b *breaker) listOf(e *event.Event, dest destination) *waitList {
 	return b.listFor(e, dest)
 }
 
-// listFor returns the list in which an event has to wait for its queue.
+// listFor returns the list in which an event has to wait for its queue: that of its routing key, its pattern, its type or its exchange,
+// whichever first exists or can be added. Each step allows the exchange twice as many lists.
 func (b *breaker) listFor(e *event.Event, dest destination) *waitList {
 	budget := url.PathEscape(dest.exchange)
 	lists, byKey, byType := b.lists[budget], budget+"/"+url.PathEscape(dest.routingKey), budget+"/*/"+url.PathEscape(e.Type)
-	switch {
-	case lists == nil && len(b.lists) >= maxBudgets:
-		return b.list(sharedBudget + "/")
-	case lists[byKey] != nil || len(lists) < maxKeyLists && b.listCount < maxLists:
-		return b.list(byKey)
-	case lists[byType] != nil || len(lists) < maxTypeLists && b.listCount < maxLists:
-		return b.list(byType)
+	if lists == nil && len(b.lists) >= maxBudgets {
+		return b.list(overflowList)
+	}
+	byPattern := byKey
+	if pattern := keyPattern(e, dest.routingKey); pattern != dest.routingKey {
+		byPattern = byType + "/" + url.PathEscape(pattern)
+	}
+	for step, id := range []string{byKey, byPattern, byType} {
+		if lists[id] != nil || len(lists) < maxKeyLists<<step && b.listCount < maxLists {
+			return b.list(id)
+		}
 	}
 	return b.list(budget + "/*")
 }
@@ -117,7 +118,7 @@ func (b *breaker) recordOutcomes(builder *messageBuilder, events []event.Event, 
 					l.turns = 0
 					delete(accepted, l)
 				}
-			case o.Verdict == event.Acked, o.Verdict == event.Returned, o.Verdict == event.ClosedChannel && l.budget != untriedBudget:
+			case o.Verdict == event.Acked, o.Verdict == event.Returned, o.Verdict == event.ClosedChannel:
 				accepted[l]++ // if the queue or the exchange was deleted, there is nothing to wait for either
 			}
 		}
@@ -142,20 +143,21 @@ func (b *breaker) recordOutcomes(builder *messageBuilder, events []event.Event, 
 // recordAccepted gives turns to a list of which RabbitMQ has accepted n events. The first time, two other lists of the exchange get a turn,
 // because they may wait for the same queue.
 func (b *breaker) recordAccepted(l *waitList, n int) {
-	l.turns += 2 * n
 	b.request(l, 2*n)
 	others := 0
 	for _, other := range b.lists[l.budget] {
-		if !l.isAccepted && others < 2 && other.turns == 0 {
-			other.turns, others = 1, others+1
+		if !l.isAccepted && others < 2 && other.requestedAt.IsZero() {
+			others++
 			b.request(other, 1)
 		}
 	}
 	l.isAccepted = true
 }
 
-// request asks the relay to make n events of a list due, or all if n is 0. It returns false if too many requests are pending.
+// request gives a list n turns, and asks the relay to make as many of its events due, or all if n is 0. It returns false if too many
+// requests are pending.
 func (b *breaker) request(l *waitList, n int) bool {
+	l.turns += n
 	select {
 	case b.retryRequests <- event.WaitingFilter{Destination: l.id, Limit: n}:
 		if l.requestedAt.IsZero() {
@@ -180,19 +182,18 @@ func (b *breaker) tick(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	clear(b.denials)
-	b.patience -= b.patience / 100
-	maps.DeleteFunc(b.circuits, func(_ scope, c *circuit) bool { return now.After(c.until) })
+	for sc, c := range b.circuits {
+		if now.After(c.until) {
+			delete(b.circuits, sc)
+		} else if c.probeTimeout > 0 {
+			c.probeTimeout -= (c.probeTimeout - minProbeTimeout) / 100
+		}
+	}
 	served := 0
 	for budget, lists := range b.lists { // in random order
 		var next *waitList
 		for id, l := range lists {
-			if l.isChosen && l.turns > 0 { // no event has come by itself
-				b.request(l, l.turns)
-			}
-			if !l.isAccepted && !l.isChosen {
-				l.turns -= l.turns / 2 // turns that are left from a better time would only cause duplicates
-			}
-			l.isChosen = false
+			l.turns -= l.turns / 2 // turns that are left from a better time would only cause duplicates
 			if !l.requestedAt.IsZero() && now.Sub(l.requestedAt) > emptyAfter && b.request(l, 0) {
 				delete(lists, id)
 				b.listCount--
@@ -208,10 +209,8 @@ func (b *breaker) tick(now time.Time) {
 			delete(b.lists, budget)
 		} else if served++; served <= maxBudgetsPerTick {
 			// Young lists get more turns, so that a short problem does not wait behind an old one.
-			next.turns, next.isChosen, next.nextTurnAt = max(next.turns, 1), true, now.Add(min(now.Sub(next.createdAt)/4, 30*time.Second))
-			if budget == untriedBudget {
-				next.turns = max(next.turns, maxDenials)
-			}
+			next.nextTurnAt = now.Add(min(now.Sub(next.createdAt)/4, 30*time.Second))
+			b.request(next, 1)
 		}
 	}
 	if b.ticksSoon = false; len(b.lists) > 0 {

@@ -3,11 +3,12 @@ package publisher
 import (
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -18,20 +19,19 @@ type simulation struct {
 	logs   logs
 	isFull map[string]bool // by event type or aggregate type
 
-	byList   map[string][]*waitingRow
 	bySecond map[int64][]*waitingRow
+	lastDue  int64
 
 	claims, sends, published int
 }
 
 type waitingRow struct {
 	event     event.Event
-	due       int64
 	isClaimed bool
 }
 
 func newSimulation(isFull map[string]bool) *simulation {
-	s := &simulation{isFull: isFull, byList: map[string][]*waitingRow{}, bySecond: map[int64][]*waitingRow{}}
+	s := &simulation{isFull: isFull, bySecond: map[int64][]*waitingRow{}}
 	s.restart()
 	return s
 }
@@ -48,30 +48,38 @@ func (s *simulation) publish(events []event.Event) {
 		if outcomes[i] = d.outcome; d.send {
 			s.sends++
 			outcomes[i] = confirmedOutcome(destination{}, !s.isFull[events[i].Type] && !s.isFull[events[i].AggregateType], false)
+		} else if d.probe != nil { // only the configured exchange exists
+			s.sends++
+			outcomes[i].Verdict = event.ClosedChannel
+			s.recordProbe(d.probe, outcomes[i], &amqp.Error{Code: amqp.NotFound, Server: true, Recover: true})
 		}
 	}
 	s.recordOutcomes(builder, events, outcomes)
 	for i, o := range outcomes {
 		if o.Verdict == event.Acked {
 			s.published++
+		}
+		if o.Destination == "" {
 			continue
 		}
 		row, due := &waitingRow{event: events[i]}, time.Now().Add(o.RetryAfter).Unix()
-		row.event.Nacked, row.event.WaitedFor, row.due = true, o.Destination, due
-		s.byList[o.Destination], s.bySecond[due] = append(s.byList[o.Destination], row), append(s.bySecond[due], row)
+		row.event.Nacked, row.event.WaitedFor = row.event.Nacked || o.Verdict == event.Nacked, o.Destination
+		s.bySecond[due], s.lastDue = append(s.bySecond[due], row), max(s.lastDue, due)
 	}
 }
 
-// claim publishes up to limit of rows, or all if limit is 0. It returns the number of rows that it has passed.
-func (s *simulation) claim(rows []*waitingRow, limit int) (passed int) {
+// claim publishes the events that match filter, and are due next, up to the second until. An empty filter matches all.
+func (s *simulation) claim(filter event.WaitingFilter, until int64) {
 	var events []event.Event
-	for ; passed < len(rows) && (limit == 0 || len(events) < limit); passed++ {
-		if row := rows[passed]; !row.isClaimed {
-			row.isClaimed, events = true, append(events, row.event)
+	hasRoom := func() bool { return filter.Limit == 0 || len(events) < filter.Limit }
+	for second := time.Now().Unix(); second <= until && hasRoom(); second++ {
+		for _, row := range s.bySecond[second] {
+			if !row.isClaimed && hasRoom() && (filter.Destination == "" || filter.Destination == row.event.WaitedFor) {
+				row.isClaimed, events = true, append(events, row.event)
+			}
 		}
 	}
 	s.publish(events)
-	return passed
 }
 
 func (s *simulation) run(seconds int) {
@@ -82,12 +90,9 @@ func (s *simulation) run(seconds int) {
 			s.tick(now)
 		default:
 		}
-		s.claim(s.bySecond[time.Now().Unix()], 0)
+		s.claim(event.WaitingFilter{}, time.Now().Unix())
 		for len(s.retryRequests) > 0 {
-			r := <-s.retryRequests
-			slices.SortFunc(s.byList[r.Destination], func(a, b *waitingRow) int { return int(a.due - b.due) })
-			passed := s.claim(s.byList[r.Destination], r.Limit)
-			s.byList[r.Destination] = s.byList[r.Destination][passed:]
+			s.claim(<-s.retryRequests, s.lastDue)
 		}
 	}
 }
@@ -205,4 +210,41 @@ func TestListsAndWaitsAreLimited(t *testing.T) {
 			t.Fatalf("%d lists, a wait of %s", len(ids), o.RetryAfter)
 		}
 	}
+}
+
+// All events have one type, and each has its own routing key. Few of them go to the queue that recovers.
+func TestQueueRecoversBesideThousandsOfItsType(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const long, short = 5000, 200
+		s, events := newSimulation(map[string]bool{"region1": true, "region2": true}), newEvents("a", long+short)
+		for i := range events {
+			e := &events[i]
+			e.AggregateType = fmt.Sprint("region", 1+i/long)
+			e.RoutingKey = ptr("a." + e.ID.String() + "." + e.AggregateType)
+		}
+		s.publish(events)
+		s.run(120)
+		s.isFull["region2"], s.sends = false, 0
+		if s.run(10); s.published != short || s.sends > short+15 {
+			t.Errorf("%d events are published with %d messages", s.published, s.sends)
+		}
+	})
+}
+
+func TestWrongExchangesAreTriedAtTheFullRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, events := newSimulation(nil), withOwnKeys(newEvents("a", 10*maxDenials))
+		for i := range events {
+			events[i].Exchange = ptr(fmt.Sprint(i))
+		}
+		s.publish(events)
+		for second := 1; second <= 10; second++ {
+			if s.sends != second*maxDenials {
+				t.Fatalf("%d denials in %d seconds", s.sends, second)
+			}
+			s.run(1)
+		}
+	})
 }
