@@ -31,7 +31,8 @@ test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_U
 
 test-slow: test-setup ## the other tests, which take long or need more programs; PACKAGES=./publisher/ for some
 	scripts/servers --always chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
-		python3-etcd python3-pika python3-psycopg -- bin/with-servers scripts/test slow $(PACKAGES)
+		python3-alembic python3-celery python3-django python3-etcd python3-pika python3-psycopg python3-psycopg2 python3-sqlalchemy \
+		$$(command -v npm >/dev/null || echo nodejs npm) -- bin/with-servers scripts/test slow $(PACKAGES)
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \
@@ -60,6 +61,7 @@ lint: ## golangci-lint, and whether the code is formatted
 	cd outbox && go tool -modfile=../tools/go.mod golangci-lint run ./...
 	cd inbox && go tool -modfile=../tools/go.mod golangci-lint run ./...
 	cd lab && go tool -modfile=../tools/go.mod golangci-lint run ./...
+	cd integration_test/frameworks && go tool -modfile=../../tools/go.mod golangci-lint run ./...
 	cd deploy/chart && go tool -modfile=../../tools/go.mod golangci-lint run ./...
 
 fmt: ## format the code

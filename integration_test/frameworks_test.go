@@ -1,0 +1,142 @@
+package integration_test
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+// Each snippet of the page must be part of a program that TestFrameworks runs. Only its indentation as a whole may differ.
+func TestFrameworkSnippetsAreInThePrograms(t *testing.T) {
+	read := func(pattern string) (all string) {
+		paths, _ := filepath.Glob(pattern)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all += string(text)
+		}
+		return all
+	}
+	programs := read("frameworks/*.py") + read("frameworks/*.js") + read("frameworks/*/main.go")
+	snippets := regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(read("../docs/replacing-a-direct-publish.md"), -1)
+	if len(snippets) == 0 {
+		t.Fatal("the page has no snippets")
+	}
+	line := regexp.MustCompile(".+")
+	for _, snippet := range snippets {
+		found := false
+		for _, indent := range []string{"", "\t", "  ", "    "} {
+			found = found || strings.Contains(programs, line.ReplaceAllString(snippet[1], indent+"$0"))
+		}
+		if !found {
+			t.Errorf("no program contains this snippet:\n%s", snippet[1])
+		}
+	}
+}
+
+// The programs in the folder frameworks enqueue events with the role outbox_writer. Roles belong to a whole server, so this test has one
+// of its own.
+//
+//test:slow needs Python, Node.js and the frameworks
+func TestFrameworks(t *testing.T) {
+	t.Parallel()
+	owner := newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
+	owner.migrate()
+	owner.exec(sql.GrantStatements("outbox"))
+	owner.exec("create role shop login in role outbox_writer; alter default privileges in schema public grant all on tables to shop")
+	writer := owner.via(strings.Replace(owner.databaseURL, "//postgres:", "//shop:", 1), owner.amqpURL)
+	if writer.databaseURL == owner.databaseURL {
+		t.Fatal("the writer has the owner's login")
+	}
+
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("frameworks")); err != nil {
+		t.Fatal(err)
+	}
+	runProgram(t, dir, nil, "npm ci --no-audit --no-fund --prefer-offline")
+	owner.goBuild("frameworks", "-ldflags=-w", "-o", dir+"/bin/", "./...")
+	const python = "/usr/bin/python3 " // Debian's packages are for Debian's Python
+
+	for name, command := range map[string]string{
+		"Django":                python + "with_django.py",
+		"SQLAlchemy":            python + "with_sqlalchemy.py",
+		"TypeORM":               "node typeorm.js",
+		"Sequelize":             "node sequelize.js",
+		"GORM":                  "bin/gorm",
+		"GORM with PrepareStmt": "bin/gorm -prepare",
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := *owner
+			o.tb = t
+			defer o.exec("drop table if exists orders, django_migrations; delete from outbox.events")
+			const columns = "select count(*) from information_schema.columns where table_schema = 'outbox'"
+			before := o.count(columns)
+			runProgram(t, dir, owner.env(), command+" migrate")
+			if after := o.count(columns); after != before {
+				t.Errorf("the ORM's migration left %d of the outbox's %d columns", after, before)
+			}
+			runProgram(t, dir, writer.env(), command+" rollback")
+			if n := o.count("select count(*) from outbox.events"); n != 0 {
+				t.Errorf("%d events after a rollback", n)
+			}
+			runProgram(t, dir, writer.env(), command+" commit")
+			if n := o.count(`select count(*) from orders o join outbox.events e on e.aggregate_id = o.id::text and e.xmin = o.xmin
+				where event_type = 'order.placed' and payload::jsonb = '{"total": 99}'`); n != 1 {
+				t.Errorf("the order's transaction has enqueued %d right events, want 1", n)
+			}
+		})
+	}
+
+	owner.relay().ready()
+	for _, test := range []struct {
+		name, command, want string
+		events              int
+	}{
+		{"Celery", python + "with_celery.py", strings.Repeat("billed 42: 99\n", 2), 1},
+		{"NestJS", "node nestjs.js", strings.Repeat("placed 42: 99, billed 42: 99\n", 2), 2},
+		{"Watermill", "bin/watermill", strings.Repeat(`m1 acme "not JSON \xff"`+"\n", 4), 2},
+		{"CloudEvents", "node cloudevents.js", strings.Repeat("order.placed 42: 99\n", 2), 2},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			o := *owner
+			o.tb = t
+			defer o.exec("delete from outbox.events")
+			if got := runProgram(t, dir, writer.env(), test.command); got != test.want {
+				t.Errorf("the program printed %q, want %q", got, test.want)
+			}
+			o.allPublished()
+			if n := o.count("select count(*) from outbox.events"); n != test.events {
+				t.Errorf("%d events went through the outbox, want %d", n, test.events)
+			}
+		})
+	}
+}
+
+// runProgram runs a command line in dir, and returns its standard output. If the program hangs, runProgram kills it and its children.
+func runProgram(t *testing.T, dir string, env []string, command string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), stacktest.Timeout)
+	defer cancel()
+	var stderr output
+	args := strings.Fields(command)
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stderr = dir, env, &stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", command, err, out, stderr.tail(60))
+	}
+	return string(out)
+}
