@@ -37,8 +37,8 @@ func TestOldestWaitingEventDoesNotGetEveryRetry(t *testing.T) {
 	table := newTable(t)
 	s := table.scanner(defaults())
 	var newest Claim
-	for _, delay := range []time.Duration{2 * time.Hour, time.Hour} {
-		table.insert(1)
+	for i, delay := range []time.Duration{2 * time.Hour, time.Hour} {
+		table.insert([]int{600, 1}[i])
 		newest, _ = table.claimNew(s, plenty)
 		table.mark(s, newest, event.Mark{Status: event.Pending, Delay: delay, Verdict: event.Nacked, Destination: "x/*"})
 	}
