@@ -162,12 +162,16 @@ func (s *Scanner) ClaimDue(ctx context.Context, lane Lane, suspects bool, limit 
 		limit.Events = 1
 	}
 	skipIDs := s.refusedDueIDs()
+	var pauses string
 	result, err := s.claim(ctx, uuid.New(), s.statements.ClaimDue, limit,
 		s.frontier.withLane(lane, namedArgs{"suspects": suspects, "max_attempts": s.opts.MaxAttempts, "skip_ids": skipIDs}),
-		columns{"has_suspects": &hasSuspects})
+		columns{"has_suspects": &hasSuspects, "pauses": (*zeronull.Text)(&pauses)})
 	if err != nil {
 		claim, err = s.claimWithoutRefused(ctx, limit, err, s.frontier.withLane(lane, namedArgs{"new": false, "suspects": suspects, "skip_ids": skipIDs}))
 		return claim, false, err
+	}
+	if pauses != s.pauses { // a pause may end again before ClaimNew sees it, so make sure that ClaimNew finds a difference
+		s.pauses = "changed"
 	}
 	return result.Claim, hasSuspects, nil
 }

@@ -52,6 +52,23 @@ func TestPauses(t *testing.T) {
 	}
 }
 
+func TestPauseBetweenTwoPollsIsResumed(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.insertDue(1)
+	table.claimNew(s, plenty)
+	table.exec("select outbox.pause(null, 'test')")
+	if claim, _, err := s.ClaimDue(t.Context(), TimeLane, false, plenty); err != nil || len(claim.Events) > 0 {
+		t.Fatal(claim.Events, err)
+	}
+	table.exec("select outbox.resume(null, 'test')")
+	table.resumeEvents(s)
+	if got := table.publishAll(s); len(got) != 1 {
+		t.Errorf("published %v", got)
+	}
+}
+
 func TestCrowdsWaitInTheirOwnLanes(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
