@@ -144,6 +144,7 @@ type Relay struct {
 	scanInterval  atomic.Int64  // in nanoseconds
 	mayResume     chan struct{} // receives a value when events may wait for a pause that has ended
 	scanNow       chan struct{} // requests a full scan beside the dispatcher
+	scanEnded     chan struct{} // receives a value after such a scan
 	pollNow       chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
 	reportNow     chan struct{} // makes the relay save a report at once
 	mayHaveClaims chan struct{} // starts the takeover job
@@ -161,7 +162,8 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), mayHaveClaims: make(chan struct{}, 1), sweepNow: make(chan struct{}, 1),
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		scanNow: make(chan struct{}, 1), mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
+		scanNow: make(chan struct{}, 1), scanEnded: make(chan struct{}, 1),
+		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))
 	return r

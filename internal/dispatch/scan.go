@@ -37,6 +37,7 @@ func (r *Relay) scanJob() periodic.Job {
 			r.opts.Logger.Debug("full scan failed", "error", err)
 			return time.Since(began)
 		}
+		signal(r.scanEnded)
 		if mayResume {
 			signal(r.mayResume)
 		}

@@ -69,6 +69,10 @@ func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner
 			return sameReason
 		case <-d.pollNow:
 			return d.recordWakeUp(ReasonDue, sleep)
+		case <-d.scanEnded:
+			if sleep && d.schedule.followUpAt.IsZero() { // otherwise a poll follows soon, and claims the events that the scan has found
+				return wakeUp{reason: ReasonScan, slept: true}
+			}
 		case <-d.graceEnded:
 			d.reportMissed(d.unnotified)
 			d.unnotified, d.graceEnded = 0, nil

@@ -100,3 +100,25 @@ func TestSlowScanDelaysNoEventsThatFlow(t *testing.T) {
 		})
 	})
 }
+
+// The last event comes just before a full scan, so the scan runs beside the dispatcher, which then sleeps.
+func TestPollFollowsAScanBesideTheDispatcher(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener := &lockedListener{rung: make(chan struct{}, 1)}
+		f := &fakes{ready: opened(), verdict: event.Acked, slow: time.Second}
+		r := New(Options{
+			ScanInterval: time.Hour, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
+			Logger: slog.New(slog.DiscardHandler), Metrics: newTestMetrics(),
+		}, f.table(), f, listener)
+		go r.Run(t.Context()) // synctest waits for it
+		time.Sleep(time.Hour - time.Second/2)
+		f.locked(func() { f.pending = make([]event.Event, 1) })
+		listener.rung <- struct{}{}
+		time.Sleep(time.Second)
+		f.locked(func() { f.pending = make([]event.Event, 2) }) // as if the scan had found them
+		time.Sleep(time.Second)
+		if n := f.count(event.Published); n != 3 {
+			t.Errorf("%d PUBLISHED, want 3", n)
+		}
+	})
+}
