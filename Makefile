@@ -5,7 +5,7 @@ LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/command.version=$(V
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep payments test test-slow test-setup test-on chaos bench bench-compare model lint fmt vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-setup test-on chaos bench bench-compare model lint fmt vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -13,12 +13,18 @@ help: ## list the targets
 build: ## build ./outbox-relay
 	go build -trimpath -ldflags '$(LDFLAGS)' -o outbox-relay .
 
-demo: build ## watch events go through, and what is left when processes are killed, on throwaway servers
-	go -C lab build -o ../bin/demo ./demo
-	scripts/servers -- bin/demo $(DEMO)
+demo: demo-setup ## watch events go through, also when notifications are lost, on throwaway servers
+	scripts/servers -- bin/demo
 
-demo-keep: ## watch events go through, and keep the servers for playing until Ctrl-C
-	@$(MAKE) demo DEMO=-keep
+demo-keep: demo-setup ## the same, and keep the servers for playing until Ctrl-C
+	scripts/servers -- bin/demo -keep
+
+demo-crash: demo-setup ## kill processes, and compare what is left with an outbox and without one
+	scripts/servers -- bin/demo -crash
+
+# With -trimpath, as in build, the packages that both programs use are compiled once.
+demo-setup: build
+	go -C lab build -trimpath -o ../bin/demo ./demo
 
 payments: ## the example: kill each process on a payment's way at each point, and count what the merchant was credited
 	go build -o bin/with-servers ./internal/stack/with-servers

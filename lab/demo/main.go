@@ -1,14 +1,13 @@
-// Command demo shows the relay at work. For half a minute a sample shop saves orders, and the relay publishes their events. Then the demo
-// kills processes, to compare which ways of sending an event lose or duplicate it.
+// Command demo shows the relay at work: a sample shop saves orders, and the relay publishes their events. With -crash it kills processes
+// instead, to compare which ways of sending an event lose or duplicate it.
 //
-//	demo [-relay ./outbox-relay] [-duration 18s] [-keep] [-crash]
+//	demo [-relay ./outbox-relay] [-duration 10s] [-keep | -crash]
 //
 // It starts its own PostgreSQL and RabbitMQ, unless DATABASE_URL or AMQP_URL names a server.
 package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -21,6 +20,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/lab/demo/orders"
 )
 
+const nextSteps = `
+Next:
+  make demo-keep    keeps the servers and the relay running, for events of your own
+  make demo-crash   kills processes, and compares what is left with an outbox and without one
+`
+
 func main() { os.Exit(runMain()) }
 
 func runMain() int {
@@ -28,9 +33,9 @@ func runMain() int {
 		return runWorker()
 	}
 	relay := flag.String("relay", "./outbox-relay", "`path` of outbox-relay")
-	duration := flag.Duration("duration", 18*time.Second, "how long the sample shop takes orders")
-	keep := flag.Bool("keep", false, "leave the servers and the relay up after the orders, until Ctrl-C; kill no processes")
-	crashes := flag.Bool("crash", false, "only kill processes")
+	duration := flag.Duration("duration", 10*time.Second, "how long the sample shop takes orders while notifications work")
+	keep := flag.Bool("keep", false, "leave the servers and the relay up after the orders, until Ctrl-C")
+	crashes := flag.Bool("crash", false, "compare what is left when processes are killed")
 	flag.Parse()
 	if flag.NArg() > 0 || *duration < time.Second || *keep && *crashes {
 		flag.Usage()
@@ -68,22 +73,17 @@ func runDemo(ctx context.Context, relay string, duration time.Duration, keep, cr
 		return err
 	}
 	databaseURL, amqpURL := os.Getenv("DATABASE_URL"), os.Getenv("AMQP_URL")
-	if !crashes {
-		err := orders.Run(ctx, orders.Options{
-			Relay: relay, DatabaseURL: databaseURL, AMQPURL: amqpURL, Duration: duration, Keep: keep, Out: os.Stdout,
-			CatchUpTimeout: 10 * time.Second,
+	if crashes {
+		return crash.Run(ctx, crash.Options{
+			Relay: relay, Worker: self, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 10 * time.Second, Out: os.Stdout,
 		})
-		if err != nil || keep || ctx.Err() != nil {
-			return err
-		}
-		fmt.Print("\n\n")
 	}
-	err = crash.Run(ctx, crash.Options{
-		Relay: relay, Worker: self, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 10 * time.Second, Out: os.Stdout,
+	err = orders.Run(ctx, orders.Options{
+		Relay: relay, DatabaseURL: databaseURL, AMQPURL: amqpURL, Duration: duration, Keep: keep, Out: os.Stdout,
+		CatchUpTimeout: 15 * time.Second,
 	})
-	if !crashes && errors.Is(err, crash.ErrNotHere) {
-		fmt.Printf("\nLeft out: %v\n", err)
-		return nil
+	if err == nil && ctx.Err() == nil {
+		fmt.Print(nextSteps)
 	}
 	return err
 }

@@ -116,17 +116,22 @@ func (p *Process) signal(sig syscall.Signal) error {
 	return nil
 }
 
+// Log returns the lines of the process's log so far. If the log can't be read, the only line is the error.
+func (p *Process) Log() []string {
+	text, err := os.ReadFile(p.logfile)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
 // Failure returns an error that says what happened to the process, and contains the end of its log.
 func (p *Process) Failure(what string) error {
 	state := ""
 	if p.cmd.ProcessState != nil {
 		state = ", " + p.cmd.ProcessState.String()
 	}
-	text, err := os.ReadFile(p.logfile)
-	if err != nil {
-		text = []byte(err.Error())
-	}
-	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	lines := p.Log()
 	return fmt.Errorf("%s %s%s; its log ends so:\n  log | %s", p.name, what, state,
 		strings.Join(lines[max(0, len(lines)-15):], "\n  log | "))
 }

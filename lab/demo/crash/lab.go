@@ -1,4 +1,4 @@
-// Package crash is the second part of the demo, the crash laboratory. It compares five schemes, which are ways to save an order and to send
+// Package crash is the crash laboratory of `make demo-crash`. It compares five schemes, which are ways to save an order and to send
 // its message. For each scheme it kills processes at several crash points, on real servers, and compares the remaining orders, messages and
 // effects with a prediction. Then it measures the latency and the idle load of each scheme.
 //

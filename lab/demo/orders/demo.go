@@ -1,4 +1,4 @@
-// Package orders is the first part of the demo. A sample shop saves orders and their events, a process of `outbox-relay run` publishes the
+// Package orders is the demo of `make demo`. A sample shop saves orders and their events, a process of `outbox-relay run` publishes the
 // events, and a consumer receives them. At the end the demo compares the committed events with the consumed ones.
 //
 // At the end, also after an error, the demo removes all processes, files, schemas, exchanges and queues that it has created. On the user's
@@ -24,17 +24,17 @@ type Options struct {
 	Relay       string        // path of outbox-relay
 	DatabaseURL string        // if empty, the demo starts its own PostgreSQL
 	AMQPURL     string        // if empty, the demo starts its own RabbitMQ
-	Duration    time.Duration // how long the shop takes orders
+	Duration    time.Duration // how long the shop takes orders while notifications work
 	Keep        bool          // keep the servers and the relay running until the context is done
 	Out         io.Writer     // receives the output of the demo
 
-	CatchUpTimeout time.Duration // the time after the last COMMIT after which an event counts as missing
+	CatchUpTimeout time.Duration // how long to wait for the scan, and for events after the last COMMIT
 }
 
 // errMismatch means that events are missing or invented. Run returns it even if ctx is done.
 var errMismatch = errors.New("what was consumed is not what was committed")
 
-// Run runs this part of the demo, and removes everything at the end. It returns nil if ctx is done early.
+// Run runs the demo, and removes everything at the end. It returns nil if ctx is done early.
 func Run(ctx context.Context, o Options) error {
 	d := &demo{Options: o, ledger: newLedger(), report: report{out: o.Out}}
 	runCtx, fail := context.WithCancelCause(ctx)
@@ -167,7 +167,7 @@ func (d *demo) takeOrders(ctx context.Context, shop *shop) error {
 	for _, p := range phases {
 		d.report.printPhase(p)
 		closed := make(chan error, 1)
-		go func() { closed <- shop.takeOrders(ctx, p, time.Duration(p.share*float64(d.Duration))) }()
+		go func() { closed <- d.runPhase(ctx, shop, p) }()
 		for open := true; open; {
 			select {
 			case <-tick.C:
@@ -187,8 +187,41 @@ func (d *demo) takeOrders(ctx context.Context, shop *shop) error {
 				open = false
 			}
 		}
+		if p.name == lost {
+			d.report.printWarning(d.lostNotificationWarning())
+		}
 	}
 	return nil
+}
+
+// runPhase lets the shop take the orders of a phase. The phase lost ends when the relay has noticed the loss, or after CatchUpTimeout.
+func (d *demo) runPhase(ctx context.Context, shop *shop, p phase) error {
+	if p.name != lost {
+		return shop.takeOrders(ctx, p, time.Duration(p.share*float64(d.Duration)))
+	}
+	if err := shop.alterTrigger(ctx, "disable"); err != nil {
+		return err
+	}
+	deadline := time.Now().Add(d.CatchUpTimeout)
+	for ctx.Err() == nil && time.Now().Before(deadline) {
+		if err := shop.takeOrders(ctx, p, time.Second); err != nil {
+			return err
+		}
+		if d.lostNotificationWarning() != "" {
+			break
+		}
+	}
+	return shop.alterTrigger(ctx, "enable")
+}
+
+// lostNotificationWarning returns the line of the relay's log about lost notifications, or "" if there is none.
+func (d *demo) lostNotificationWarning() string {
+	for _, line := range d.relay.Log() {
+		if strings.Contains(line, "the scan found events without a notification") {
+			return line
+		}
+	}
+	return ""
 }
 
 // catchUp waits until all events have arrived, or until CatchUpTimeout is over.
@@ -213,7 +246,7 @@ func (d *demo) catchUp(ctx context.Context) (counters, error) {
 
 // watchArrivals prints the messages that do not come from the shop, until ctx is done.
 func (d *demo) watchArrivals(ctx context.Context) error {
-	d.report.printInstructions(d.endpoints, d.relay)
+	d.report.printInstructions(d.endpoints, d.Relay, d.relay)
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {

@@ -143,6 +143,9 @@ func TestDemo(t *testing.T) {
 	if figure("rolled back") == 0 || figure("duplicates") != 0 || figure("notify") == 0 {
 		t.Errorf("%d rolled back, %d duplicates, %d notifications", figure("rolled back"), figure("duplicates"), figure("notify"))
 	}
+	if figure("scan") == 0 || !strings.Contains(shown, "the scan found events without a notification") {
+		t.Error("no lost notification is shown")
+	}
 	if !strings.Contains(shown, "Nothing missing, nothing invented") {
 		t.Error("the verdict is not shown")
 	}

@@ -111,18 +111,11 @@ func (l *ledger) tally() tally {
 	return t
 }
 
-// latencies returns the latencies of a phase in ascending order. "" stands for all phases.
+// latencies returns the latencies of a phase in ascending order.
 func (l *ledger) latencies(phase string) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var all []time.Duration
-	for name, latencies := range l.latenciesByPhase {
-		if phase == "" || phase == name {
-			all = append(all, latencies...)
-		}
-	}
-	slices.Sort(all)
-	return all
+	return slices.Sorted(slices.Values(l.latenciesByPhase[phase]))
 }
 
 // compare returns the ids of committed events that were not consumed, and descriptions of consumed events that were not committed.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
+	"os/exec"
 	"strconv"
 	"strings"
 	"time"
@@ -55,6 +55,15 @@ func (r *report) printSetup(p endpoints, relay *child.Relay, c counters) {
 
 func (r *report) printPhase(p phase) { r.printf("\n  %-8s  %s", p.name, p.text) }
 
+// printWarning prints the relay's warning about lost notifications, which is "" if there was none.
+func (r *report) printWarning(line string) {
+	if line == "" {
+		r.printf("\n  The relay did not wait for notifications. It keeps polling while an older transaction is open on the server.")
+		return
+	}
+	r.printf("\n  The relay's log says so:\n  %s", line)
+}
+
 func (r *report) printRow(elapsed time.Duration, t tally, c counters) {
 	r.printf("  %6d s  %9s   %9s   %9s    %8s   %10s", int(elapsed.Seconds()), number(t.committed), number(c.published()), number(t.consumed),
 		number(c.allWakeups()-r.wakeups), milliseconds(percentile(t.latencies, 0.5)))
@@ -72,21 +81,17 @@ func (r *report) printSummary(l *ledger, c counters, missing, invented []string)
 	line("duplicates", t.duplicates, "which a crash may cause: the same event once more, under the same id")
 
 	r.printf("\n  from COMMIT sent to consumed\n                       p50          p99          max")
-	for _, phase := range []string{calm, burst, ""} {
-		name := phase
-		if name == "" {
-			name = "all"
-		}
+	for _, phase := range []string{calm, lost, burst} {
 		latencies := l.latencies(phase)
-		r.printf("  %-10s %12s %12s %12s", name, milliseconds(percentile(latencies, 0.5)), milliseconds(percentile(latencies, 0.99)),
+		r.printf("  %-10s %12s %12s %12s", phase, milliseconds(percentile(latencies, 0.5)), milliseconds(percentile(latencies, 0.99)),
 			milliseconds(percentile(latencies, 1)))
 	}
 
 	r.printf("\n  what woke the relay")
 	by := c.wakeups()
 	for _, reason := range []struct{ name, meaning string }{
-		{"notify", "a COMMIT rang the doorbell"},
-		{"scan", "the fallback scan, which needs no bell"},
+		{"notify", "the notification of a COMMIT"},
+		{"scan", "the fallback scan, which needs no notification"},
 		{"due", "the time of a retry or of a scheduled event"},
 		{"reconnect", "its LISTEN connection or its lock came or went: it looks, in case it missed something"},
 	} {
@@ -116,7 +121,11 @@ func (r *report) printIDs(printTitle string, ids []string) {
 }
 
 // printInstructions prints commands to try while the servers are running. It does not print the passwords of the user's servers.
-func (r *report) printInstructions(p endpoints, relay *child.Relay) {
+func (r *report) printInstructions(p endpoints, program string, relay *child.Relay) {
+	psql, err := exec.LookPath("psql") // it may be in a folder that the other terminal does not have in its PATH
+	if err != nil {
+		psql = "psql"
+	}
 	options := ""
 	if p.outbox != "outbox" {
 		options = " --schema " + p.outbox
@@ -127,15 +136,15 @@ All of it stays up until Ctrl-C, and what arrives is told here. For another term
   export DATABASE_URL='%[1]s'
   export AMQP_URL='%[2]s'
 
-  psql "$DATABASE_URL" -c "insert into %[3]s.events (aggregate_type, aggregate_id, event_type, payload)
-                           values ('order', '7', 'order.paid', '{}')"
+  %[7]s "$DATABASE_URL" -c "
+    insert into %[3]s.events (aggregate_type, aggregate_id, event_type, payload) values ('order', '7', 'order.paid', '{}')"
   %[4]s status%[5]s
   %[4]s enqueue%[5]s --aggregate-type order --aggregate-id 7 --event-type order.shipped --payload '{}'
   %[4]s enqueue%[5]s --aggregate-type parcel --aggregate-id 8 --event-type parcel.lost --payload '{}'
   %[4]s list%[5]s --status FAILED     # no queue takes parcel.lost: see docs/commands.md
 
-The relay   %[6]s/metrics   /readyz   /healthz
-`, redactIfShared(p.databaseURL, p.sharedDatabase), redactIfShared(p.amqpURL, p.sharedBroker), p.outbox, os.Args[0], options, relay.URL)
+The operations page: %[6]s/ (also /metrics, /readyz and /healthz)
+`, redactIfShared(p.databaseURL, p.sharedDatabase), redactIfShared(p.amqpURL, p.sharedBroker), p.outbox, program, options, relay.URL, psql)
 }
 
 // redactIfShared masks the password in the URL of a user's server. The passwords of the demo's own servers are not secret.

@@ -19,7 +19,7 @@ import (
 // phase is a period with a certain rate of orders.
 type phase struct {
 	name, text string
-	share      float64       // part of the demo's duration
+	share      float64       // part of the demo's duration; the phase lost takes as long as it needs
 	pause      time.Duration // average pause of a client between two orders
 }
 
@@ -33,12 +33,14 @@ const (
 	cleanUpTimeout = time.Minute
 )
 
-const calm, burst = "calm", "burst"
+const calm, lost, burst = "calm", "lost", "burst"
 
+// phases are the periods of the demo. By default the first one ends just after a scan, so that the wait for the next scan can be seen.
 var phases = []phase{
-	{calm, "about 40 orders a second. The relay sleeps between them: a COMMIT rings the doorbell and wakes it.", 0.45, 400 * time.Millisecond},
-	{burst, "as fast as PostgreSQL commits. In a busy stream the relay stays awake, and nobody has to ring.", 0.22, 0},
-	{calm, "the relay sleeps again, and is woken again.", 0.33, 400 * time.Millisecond},
+	{calm, "about 40 orders a second. The relay sleeps between them, and each COMMIT wakes it with a notification.", 0.55, 400 * time.Millisecond},
+	{lost, "the demo disables the trigger, so notifications are lost. The scan, every 5 s, finds the events.", 0, 400 * time.Millisecond},
+	{calm, "the trigger is enabled again.", 0.2, 400 * time.Millisecond},
+	{burst, "as fast as PostgreSQL commits. Above 1,000 a second the relay stays awake, and needs no notifications.", 0.25, 0},
 }
 
 // shop is the sample service. It only uses PostgreSQL, not RabbitMQ.
@@ -110,6 +112,15 @@ func (s *shop) close() error {
 		if _, err := s.pool.Exec(ctx, "drop schema "+pgx.Identifier{schema}.Sanitize()+" cascade"); err != nil {
 			return fmt.Errorf("removing schema %s: %w", schema, err)
 		}
+	}
+	return nil
+}
+
+// alterTrigger switches the trigger that notifies the relay. action is "enable" or "disable".
+func (s *shop) alterTrigger(ctx context.Context, action string) error {
+	events := pgx.Identifier{s.endpoints.outbox, "events"}.Sanitize()
+	if _, err := s.pool.Exec(ctx, "alter table "+events+" "+action+" trigger events_doorbell"); err != nil {
+		return fmt.Errorf("trying to %s the trigger: %w", action, err)
 	}
 	return nil
 }
