@@ -58,6 +58,7 @@ func TestPauseBetweenTwoPollsIsResumed(t *testing.T) {
 	s := table.scanner(defaults())
 	table.insertDue(1)
 	table.claimNew(s, plenty)
+	table.claimNew(s, plenty) // searches from the start again, because the first poll has opened the connection
 	table.exec("select outbox.pause(null, 'test')")
 	if claim, _, err := s.ClaimDue(t.Context(), TimeLane, false, plenty); err != nil || len(claim.Events) > 0 {
 		t.Fatal(claim.Events, err)
