@@ -1,6 +1,6 @@
 # The commands for development. Each works in a clean checkout. `make help` lists them.
 
-VERSION  := $(shell git describe --tags --match 'v[0-9]*' --always --dirty 2>/dev/null || echo unknown)
+VERSION  := $(shell scripts/version)
 LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/command.version=$(VERSION)
 TOOL     := go tool -modfile=tools/go.mod
 
@@ -78,11 +78,11 @@ vuln: ## look for known vulnerabilities
 
 check: lint vuln model test test-slow ## everything a change must pass
 
-release: ## build archives, packages and container images of this commit into dist/
-	scripts/release
+release: ## build archives, packages and container images of this commit into dist/; PLATFORMS=linux/amd64 for one
+	scripts/release $(PLATFORMS)
 
 test-release: release ## check dist/: the same bytes again, the service in a fresh Debian, and the image; as root
-	scripts/test-reproducible
+	scripts/test-reproducible $(PLATFORMS)
 	systemd-analyze security --no-pager --offline=true --threshold=20 deploy/package/outbox-relay.service
 	go build -o bin/with-servers ./internal/stack/with-servers
 	scripts/servers amqp-tools debian-archive-keyring debootstrap systemd-container -- bin/with-servers scripts/test-package

@@ -13,6 +13,9 @@ description: |-
   publishes it after the commit, and again after a failure.
 
 recommends: [ca-certificates] # for TLS
+overrides: # preinstall.sh needs useradd, which small systems lack
+  deb: {depends: [passwd]}
+  rpm: {depends: [/usr/sbin/useradd]} # the name of its package differs between distributions
 rpm:
   buildhost: localhost
 scripts:
@@ -42,11 +45,8 @@ contents:
   - {src: bin/reference/completion.zsh, dst: /usr/share/zsh/vendor-completions/_outbox-relay, packager: deb, file_info: *text}
   - {src: bin/reference/completion.zsh, dst: /usr/share/zsh/site-functions/_outbox-relay, packager: rpm, file_info: *text}
 
-  # The links between these files work, because they are in the same folders as in the repository.
-  - {src: LICENSE, dst: /usr/share/doc/outbox-relay/copyright, file_info: *text}
-  - {src: README.md, dst: /usr/share/doc/outbox-relay/README.md, file_info: *text}
-  - {src: CHANGELOG.md, dst: /usr/share/doc/outbox-relay/CHANGELOG.md, file_info: *text}
-  - {src: docs/*, dst: /usr/share/doc/outbox-relay/docs/, file_info: *text}
-  - {src: sql/grants.sql, dst: /usr/share/doc/outbox-relay/sql/grants.sql, file_info: *text}
-  - {src: deploy/chart/alerts.yml, dst: /usr/share/doc/outbox-relay/deploy/chart/alerts.yml, file_info: *text}
-  - {src: deploy/dashboard.json, dst: /usr/share/doc/outbox-relay/deploy/dashboard.json, file_info: *text}
+  - {src: bin/reference/doc, dst: /usr/share/doc/outbox-relay, file_info: *text}
+  - {src: bin/reference/changelog.gz, dst: /usr/share/doc/outbox-relay/changelog.gz, packager: deb, file_info: *text}
+  # All licenses once more, where systems that install no documentation keep them.
+  - {src: bin/reference/copyright, dst: /usr/share/doc/outbox-relay/copyright, packager: deb, file_info: *text}
+  - {src: bin/reference/copyright, dst: /usr/share/licenses/outbox-relay/copyright, type: license, packager: rpm, file_info: *text}

@@ -1,5 +1,6 @@
-// Command reference writes the files of the packages that describe the command line into a folder: the man page, an example config file
-// and the completion scripts. It derives them from the definition of the command line, so that they always match the program:
+// Command reference writes the files that accompany the program into a folder. The man page, an example config file and the completion
+// scripts are derived from the definition of the command line, so that they always match the program. The sub-folder doc gets the
+// documentation and the licenses. Run it in the root of the repository:
 //
 //	go run ./deploy/package/reference FOLDER
 package main
@@ -31,18 +32,27 @@ func main() {
 // write writes all files into dir, and creates dir if it does not exist.
 func write(dir string) error {
 	files := map[string]func() ([]byte, error){
-		"outbox-relay.1.gz": compressedManPage,
-		"config.yaml":       exampleConfig,
-		"completion.bash":   func() ([]byte, error) { return completion("bash") },
-		"completion.zsh":    func() ([]byte, error) { return completion("zsh") },
-		"completion.fish":   func() ([]byte, error) { return completion("fish") },
+		"outbox-relay.1.gz":        compressedManPage,
+		"doc/THIRD_PARTY_LICENSES": thirdPartyLicenses,
+		"config.yaml":              exampleConfig,
+		"completion.bash":          func() ([]byte, error) { return completion("bash") },
+		"completion.zsh":           func() ([]byte, error) { return completion("zsh") },
+		"completion.fish":          func() ([]byte, error) { return completion("fish") },
 	}
-	err := os.MkdirAll(dir, 0o755) //nolint:gosec // the files are public
+	docs, err := shippedDocs(os.DirFS("."))
+	for name, text := range docs {
+		err = errors.Join(err, writeFile(filepath.Join(dir, "doc", name), text))
+	}
 	for name, content := range files {
 		text, contentErr := content()
-		err = errors.Join(err, contentErr, os.WriteFile(filepath.Join(dir, name), text, 0o644)) //nolint:gosec // the files are public
+		err = errors.Join(err, contentErr, writeFile(filepath.Join(dir, name), text))
 	}
 	return err
+}
+
+// writeFile writes a file, and creates its folder if it does not exist.
+func writeFile(path string, text []byte) error {
+	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, text, 0o644)) //nolint:gosec // the files are public
 }
 
 // parser returns the parser of the program's command line. It reads no environment variables.

@@ -1,7 +1,7 @@
-// Command image writes a container image of outbox-relay for Linux as an archive. The image contains only the program and the certificates
-// of public certificate authorities, and runs as an unprivileged user:
+// Command image writes a container image of outbox-relay for Linux as an archive. The image contains only the program, its licenses and the
+// certificates of public certificate authorities, and runs as an unprivileged user:
 //
-//	image PROGRAM ARCHITECTURE VERSION COMMIT TIMESTAMP ARCHIVE
+//	image PROGRAM LICENSES ARCHITECTURE VERSION COMMIT TIMESTAMP ARCHIVE
 //
 // TIMESTAMP is the date of the commit in seconds since 1970. The archive depends only on the arguments, the program and the versions in
 // go.mod. It has the layout of OCI, and also the file manifest.json for versions of Docker before 25, which do not know that layout.
@@ -33,17 +33,17 @@ import (
 const user = "65532:65532"
 
 func main() {
-	if len(os.Args) != 7 {
-		fmt.Fprintln(os.Stderr, "usage: image PROGRAM ARCHITECTURE VERSION COMMIT TIMESTAMP ARCHIVE")
+	if len(os.Args) != 8 {
+		fmt.Fprintln(os.Stderr, "usage: image PROGRAM LICENSES ARCHITECTURE VERSION COMMIT TIMESTAMP ARCHIVE")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5], os.Args[6]); err != nil {
+	if err := run(os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5], os.Args[6], os.Args[7]); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
 }
 
-func run(program, architecture, version, commit, timestamp, archive string) error {
+func run(program, licenseFile, architecture, version, commit, timestamp, archive string) error {
 	seconds, err := strconv.ParseInt(timestamp, 10, 64)
 	if err != nil {
 		return fmt.Errorf("the timestamp must be a number: %w", err)
@@ -53,7 +53,11 @@ func run(program, architecture, version, commit, timestamp, archive string) erro
 	if err != nil {
 		return err
 	}
-	layer, err := newLayer(date, binary)
+	licenses, err := os.ReadFile(licenseFile)
+	if err != nil {
+		return err
+	}
+	layer, err := newLayer(date, binary, licenses)
 	if err != nil {
 		return fmt.Errorf("making the layer: %w", err)
 	}
@@ -61,7 +65,8 @@ func run(program, architecture, version, commit, timestamp, archive string) erro
 	if err != nil {
 		return fmt.Errorf("making the image: %w", err)
 	}
-	files, err := archiveFiles(image, layer, architecture, "outbox-relay:"+strings.ReplaceAll(version, "+", "-")) // a tag can't contain a plus
+	tag, _, _ := strings.Cut(version, "+") // the chart's appVersion
+	files, err := archiveFiles(image, layer, architecture, "outbox-relay:"+tag)
 	if err != nil {
 		return fmt.Errorf("making the archive: %w", err)
 	}
@@ -76,10 +81,11 @@ type file struct {
 }
 
 // newLayer returns the only layer of the image.
-func newLayer(date time.Time, binary []byte) (v1.Layer, error) {
+func newLayer(date time.Time, binary, licenses []byte) (v1.Layer, error) {
 	content := writeTar(date, []file{
 		{"etc/ssl/certs/ca-certificates.crt", 0o644, certificates()},
 		{"usr/bin/outbox-relay", 0o755, binary},
+		{"usr/share/doc/outbox-relay/copyright", 0o644, licenses},
 	})
 	return tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil },
 		tarball.WithMediaType(types.OCILayer))
@@ -88,7 +94,7 @@ func newLayer(date time.Time, binary []byte) (v1.Layer, error) {
 // certificates returns Mozilla's list of certificate authorities. It leaves out those that Mozilla trusts only for old certificates,
 // because a PEM file can't express such a limit.
 func certificates() []byte {
-	var out []byte
+	out := []byte("# From certdata.txt of Mozilla's NSS, under the Mozilla Public License 2.0: https://mozilla.org/MPL/2.0/\n")
 	for root := range bundle.Roots() {
 		if root.Constraint == nil {
 			out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate})...)
