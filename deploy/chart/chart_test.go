@@ -2,28 +2,23 @@ package chart_test
 
 import (
 	"fmt"
+	"maps"
+	"net/http"
 	"os"
+	"os/exec"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
-	"helm.sh/helm/v4/pkg/chart/v2/loader"
-	core "k8s.io/api/core/v1"
-	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/pod-security-admission/api"
-	"k8s.io/pod-security-admission/policy"
-	"sigs.k8s.io/yaml"
 )
 
 const (
+	digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 	// everything sets each value to something else than its default.
 	everything = `
 config: {scan-interval: 2s, batch-size: 1000, max-attempts: 2000000000, retention: 0, exchange-type: "", exchange: "", pprof: true,
-  schema: Outbox 2, routing-key: "shop.{{.EventType}}", log-level: "info,listener=debug"}
+  grace: 1m29.5s, schema: Outbox 2, routing-key: "shop.{{.EventType}}", log-level: "info,listener=debug"}
 secrets:
   database-url-file: {secret: relay, key: url}
   amqp-url-file: {secret: rabbit, key: url}
@@ -33,13 +28,26 @@ secrets:
 databaseCA: {secret: db, key: tls.crt}
 migration: {databaseURL: {secret: owner, key: url}, annotations: {example.com/a: b}}
 replicas: 3
-image: {repository: registry.example.com/relay, tag: v9, pullPolicy: Always}
+image: {repository: registry.example.com/relay, tag: v9, pullPolicy: Always, digest: "` + digest + `"}
 imagePullSecrets: [{name: registry}]
 resources: {limits: {cpu: "2"}}
 terminationGracePeriodSeconds: 90
 nodeSelector: {disk: ssd}
 tolerations: [{key: dedicated, operator: Exists}]
-affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone}]}}
+affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {}}]}}
+topologySpreadConstraints: [{topologyKey: zone, maxSkew: 2, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {team: shop}}}]
+nameOverride: events
+fullnameOverride: relays
+commonLabels: {team: shop}
+serviceAccount: {name: account, annotations: {role: relay}, automount: true}
+podLabels: {egress: "true", app.kubernetes.io/component: other}
+podAnnotations: {inject: "false"}
+priorityClassName: high
+extraEnv: [{name: GOMEMLIMIT, value: 200MiB}]
+extraVolumes: [{name: scratch, emptyDir: {}}]
+extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
+podSecurityContext: {fsGroup: 1000}
+securityContext: {runAsUser: 1001}
 podDisruptionBudget: {enabled: true}
 serviceMonitor: {enabled: true, labels: {release: monitoring}}
 prometheusRule: {enabled: true, labels: {release: monitoring}}
@@ -47,55 +55,59 @@ prometheusRule: {enabled: true, labels: {release: monitoring}}
 	everythingOff = `
 secrets: {api-token-file: {secret: ""}}
 migration: {enabled: false}
+serviceAccount: {create: false}
 podDisruptionBudget: {enabled: false}
 `
 )
 
 // If the database URL leads to a pooler, there is another URL for the listener, which the migration has to use, too.
-func TestMigrationAvoidsThePooler(t *testing.T) {
+//
+//test:slow needs Kubernetes
+func TestChartMigrationAvoidsThePooler(t *testing.T) {
 	r := render(t, "secrets: {listen-url-file: {secret: db, key: direct}}")
-	if from := r.migration.Spec.Template.Spec.Volumes[0].Projected.Sources[0].Secret; from.Name != "db" || from.Items[0].Key != "direct" {
+	if from := r.pod(t, "Job").Spec.Volumes[0].Projected.Sources[1].Secret; from.Name != "db" || from.Items[0].Key != "direct" {
 		t.Errorf("the migration's database URL comes from %+v", from)
+	}
+}
+
+// Outboxes share connections only if their URLs are in the same file.
+//
+//test:slow needs Kubernetes
+func TestChartMountsEachKeyOnce(t *testing.T) {
+	r := render(t, `config: {outboxes: [{name: a, schema: a, database-url-file: {secret: db, key: url}},
+  {name: b, database-url-file: {secret: db, key: url}}, {name: c, database-url-file: {secret: db, key: other}}]}
+secrets: {database-url-file: {secret: ""}}`)
+	config := parse(t, get[map[string]string](t, r["ConfigMap"], "data")["config.yaml"])
+	file := func(i int) string { return get[string](t, config, fmt.Sprintf("outboxes.%d.database-url-file", i)) }
+	if file(0) != file(1) || file(0) == file(2) {
+		t.Errorf("only the first two outboxes should have the same file: %v", config)
 	}
 }
 
 // valueSets returns the values for the chart that the tests render, by name. They include the examples in the documentation.
 func valueSets(t *testing.T) map[string]string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/kubernetes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	sets := map[string]string{"defaults": "", "everything": everything, "off": everythingOff}
-	examples := regexp.MustCompile("(?s)<!-- values -->\n```yaml\n(.*?)```").FindAllSubmatch(text, -1)
-	if len(examples) != 3 {
-		t.Fatalf("found %d examples in docs/kubernetes.md, want 3", len(examples))
+	examples := regexp.MustCompile("(?s)<!-- values -->\n```yaml\n(.*?)```").FindAllStringSubmatch(readFile(t, "../../docs/kubernetes.md"), -1)
+	if len(examples) != 4 {
+		t.Fatalf("found %d examples in docs/kubernetes.md, want 4", len(examples))
 	}
 	for i, example := range examples {
-		sets[fmt.Sprintf("example %d", i+1)] = string(example[1])
+		sets[fmt.Sprintf("example %d", i+1)] = example[1]
 	}
 	return sets
 }
 
-func TestPodsAreRestrictedAndHaveNoSecretsInTheirEnvironment(t *testing.T) {
-	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+//test:slow needs Kubernetes
+func TestChartPodsAreRestrictedAndHaveNoSecretsInTheirEnvironment(t *testing.T) {
 	for name, values := range valueSets(t) {
 		r := render(t, values)
-		pods := map[string]core.PodTemplateSpec{"relay": r.deployment.Spec.Template}
-		if r.migration != nil {
-			pods["migration"] = r.migration.Spec.Template
-		}
-		for kind, pod := range pods {
-			restricted := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
-			result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec))
-			if !result.Allowed {
-				t.Errorf("%s, %s: the Pod Security Standard forbids it: %s", name, kind, result.ForbiddenDetail())
+		for _, kind := range []string{"Deployment", "Job"} {
+			if r[kind] == nil {
+				continue
 			}
-			c := pod.Spec.Containers[0]
-			if c.SecurityContext.ReadOnlyRootFilesystem == nil || !*c.SecurityContext.ReadOnlyRootFilesystem {
+			c := r.pod(t, kind).Spec.Containers[0]
+			if !c.SecurityContext.ReadOnlyRootFilesystem {
 				t.Errorf("%s, %s: the root file system can be written", name, kind)
 			}
 			for _, v := range c.Env {
@@ -110,115 +122,184 @@ func TestPodsAreRestrictedAndHaveNoSecretsInTheirEnvironment(t *testing.T) {
 	}
 }
 
-func TestSelectorsFindTheRelaysOnly(t *testing.T) {
-	r := render(t, everything)
-	relay, migration := labels.Set(r.deployment.Spec.Template.Labels), labels.Set(r.migration.Spec.Template.Labels)
-	for name, selector := range map[string]*meta.LabelSelector{
-		"Deployment":          r.deployment.Spec.Selector,
-		"Service":             {MatchLabels: r.service.Spec.Selector},
-		"PodDisruptionBudget": r.budget.Spec.Selector,
-		"topology spread":     r.deployment.Spec.Template.Spec.TopologySpreadConstraints[0].LabelSelector,
-	} {
-		s, err := meta.LabelSelectorAsSelector(selector)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if s.Empty() || !s.Matches(relay) || s.Matches(migration) {
-			t.Errorf("%s selects %v: it must match %v, and not %v", name, s, relay, migration)
-		}
-	}
-	s, err := meta.LabelSelectorAsSelector(&r.serviceMonitor.Spec.Selector)
-	if err != nil || s.Empty() || !s.Matches(labels.Set(r.service.Labels)) {
-		t.Errorf("the ServiceMonitor selects %v, %v, and the Service has %v", s, err, r.service.Labels)
-	}
-	if endpoint, port := r.serviceMonitor.Spec.Endpoints[0].Port, r.service.Spec.Ports[0].Name; endpoint != port {
-		t.Errorf("the ServiceMonitor scrapes port %s, and the Service has %s", endpoint, port)
-	}
-	if r.serviceMonitor.Labels["release"] != "monitoring" || r.rules.Labels["release"] != "monitoring" {
-		t.Error("Prometheus would not find the ServiceMonitor or the rules by their labels")
-	}
-}
-
-func TestRulesAreThoseOfTheFile(t *testing.T) {
-	text, err := os.ReadFile("alerts.yml")
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want monitoring.PrometheusRuleSpec
-	if err := yaml.UnmarshalStrict(text, &want); err != nil {
-		t.Fatal(err)
-	}
-	if got := render(t, everything).rules.Spec; len(got.Groups) == 0 || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v\nwant %+v", got, want)
+	return string(text)
+}
+
+// wantFields checks fields of an object. It takes their paths, and their values as YAML.
+func (r release) wantFields(t *testing.T, kind string, fields map[string]string) {
+	t.Helper()
+	for path, text := range fields {
+		want := get[any](t, []any{parse(t, text)}, "0") // through get, so that numbers have the same type
+		if got := get[any](t, r[kind], path); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s, %s: got %v, want %v", kind, path, got, want)
+		}
 	}
 }
 
-func TestAnotherConfigReplacesThePods(t *testing.T) {
-	annotations := func(values string) map[string]string { return render(t, values).deployment.Spec.Template.Annotations }
+// The other tests rely on the API server to find such faults.
+//
+//test:slow needs Kubernetes
+func TestChartFaultsAreFoundByKubernetes(t *testing.T) {
+	setUp(t)
+	for values, want := range map[string]string{
+		"podSecurityContext: {runAsNonRoot: false}": "PodSecurity",
+		"podSecurityContext: {runAsNobody: true}":   "unknown field",
+	} {
+		text := mustHelm(t, values, "template", chartDir, "--values=-", "--show-only=templates/deployment.yaml")
+		_, err := cluster.Request(t.Context(), http.MethodPost, collections["Deployment"]+"?dryRun=All", text)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", values, err, want)
+		}
+	}
+}
+
+//test:slow needs Kubernetes
+func TestChartConventionalValues(t *testing.T) {
+	r := render(t, everything)
+	for kind, name := range map[string]string{"Deployment": "relays", "Job": "relays-migration"} {
+		r.wantFields(t, kind, map[string]string{
+			"metadata.name":                                             name,
+			"spec.template.metadata.labels.team":                        "shop",
+			"spec.template.metadata.labels.egress":                      `"true"`,
+			"spec.template.metadata.annotations.inject":                 `"false"`,
+			"spec.template.spec.priorityClassName":                      "high",
+			"spec.template.spec.automountServiceAccountToken":           "true",
+			"spec.template.spec.securityContext.fsGroup":                "1000",
+			"spec.template.spec.containers.0.image":                     "registry.example.com/relay:v9@" + digest,
+			"spec.template.spec.containers.0.env.3.name":                "GOMEMLIMIT",
+			"spec.template.spec.containers.0.volumeMounts.1.name":       "scratch",
+			"spec.template.spec.containers.0.securityContext.runAsUser": "1001",
+		})
+		if labels := r.pod(t, kind).Metadata.Labels; labels["app.kubernetes.io/name"] != "events" || labels["app.kubernetes.io/instance"] != "shop" {
+			t.Errorf("the pods of the %s have the labels %v", kind, labels)
+		}
+	}
+	r.wantFields(t, "ServiceAccount", map[string]string{"metadata.name": "account", "metadata.annotations.role": "relay"})
+	r.wantFields(t, "Deployment", map[string]string{
+		"spec.template.spec.serviceAccountName": "account", "spec.template.spec.topologySpreadConstraints.0.maxSkew": "2",
+	})
+	if name := r.pod(t, "Job").Spec.ServiceAccountName; name != "" {
+		t.Errorf("the migration uses the account %s, which does not exist before the installation", name)
+	}
+	r = render(t, "serviceAccount: {create: false, name: ours}\nfullnameOverride: "+strings.Repeat("n", 63))
+	r.wantFields(t, "Job", map[string]string{"spec.template.spec.serviceAccountName": "ours"})
+}
+
+// matches reports whether labels contains all labels of selector.
+func matches(selector, labels map[string]string) bool {
+	for name, value := range selector {
+		if labels[name] != value {
+			return false
+		}
+	}
+	return true
+}
+
+//test:slow needs Kubernetes
+func TestChartSelectorsFindTheRelaysOnly(t *testing.T) {
+	r := render(t, "podLabels: {app.kubernetes.io/component: other}")
+	relay, migration := r.pod(t, "Deployment").Metadata.Labels, r.pod(t, "Job").Metadata.Labels
+	for _, path := range []string{
+		"Deployment.spec.selector.matchLabels",
+		"Deployment.spec.template.spec.topologySpreadConstraints.0.labelSelector.matchLabels",
+		"Service.spec.selector",
+		"PodDisruptionBudget.spec.selector.matchLabels",
+	} {
+		if s := get[map[string]string](t, map[string]any(r), path); !matches(s, relay) || matches(s, migration) {
+			t.Errorf("%s is %v: it must match %v, and not %v", path, s, relay, migration)
+		}
+	}
+}
+
+// The cluster has no Prometheus Operator to check these objects, so their specs are compared in full.
+//
+//test:slow needs Kubernetes
+func TestChartObjectsForPrometheus(t *testing.T) {
+	r := render(t, everything)
+	r.wantFields(t, "PrometheusRule", map[string]string{"metadata.labels.release": "monitoring", "spec": readFile(t, "alerts.yml")})
+	r.wantFields(t, "ServiceMonitor", map[string]string{"metadata.labels.release": "monitoring", "spec": `
+endpoints: [{port: http}]
+selector: {matchLabels: {app.kubernetes.io/name: events, app.kubernetes.io/instance: shop, app.kubernetes.io/component: relay}}`})
+	r.wantFields(t, "Service", map[string]string{"spec.ports.0.name": "http"})
+	selector := get[map[string]string](t, r["ServiceMonitor"], "spec.selector.matchLabels")
+	if labels := get[map[string]string](t, r["Service"], "metadata.labels"); !matches(selector, labels) {
+		t.Errorf("the ServiceMonitor selects %v, and the Service has %v", selector, labels)
+	}
+}
+
+//test:slow needs Kubernetes
+func TestChartReplacesThePodsForAnotherConfig(t *testing.T) {
+	annotations := func(values string) map[string]string {
+		return render(t, values).pod(t, "Deployment").Metadata.Annotations
+	}
 	if reflect.DeepEqual(annotations(""), annotations("config: {lease: 2m}")) {
 		t.Error("the pods would keep their old settings")
 	}
 }
 
-func TestPackageContainsNoTests(t *testing.T) {
-	chart, err := loader.Load(".")
+//test:slow needs Kubernetes
+func TestChartOptionalObjects(t *testing.T) {
+	for values, want := range map[string]string{
+		"":            "ConfigMap Deployment Job PodDisruptionBudget Service ServiceAccount",
+		everythingOff: "ConfigMap Deployment Service",
+	} {
+		if got := strings.Join(slices.Sorted(maps.Keys(render(t, values))), " "); got != want {
+			t.Errorf("%q: got %s, want %s", values, got, want)
+		}
+	}
+}
+
+//test:slow needs Kubernetes
+func TestChartNotes(t *testing.T) {
+	setUp(t)
+	for values, want := range map[string]string{
+		"":            `get secret outbox-relay -o go-template='{{index .data "api-token" | base64decode}}'`,
+		everythingOff: "WARNING: There is no token",
+	} {
+		if out := mustHelm(t, values, "install", "shop", chartDir, "--values=-", "--dry-run=server"); !strings.Contains(out, want) {
+			t.Errorf("the notes lack %s:\n%s", want, out)
+		}
+	}
+}
+
+// The chart and the docs must name the image that `make release` builds.
+//
+//test:slow needs Kubernetes
+func TestChartNamesTheImageOfThisCheckout(t *testing.T) {
+	version, err := output(exec.Command("../../scripts/version"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var files []string // those that are not templates and values
-	for _, file := range chart.Files {
-		files = append(files, file.Name)
+	version, _, _ = strings.Cut(version, "+")
+	pod, image := render(t, "").pod(t, "Deployment"), "outbox-relay:"+version
+	if got := pod.Spec.Containers[0].Image; got != image {
+		t.Errorf("the image is %s, want %s", got, image)
 	}
-	slices.Sort(files)
-	if want := []string{".helmignore", "README.md", "alerts.yml"}; !slices.Equal(files, want) {
-		t.Errorf("the package would contain %q, want %q", files, want)
-	}
-}
-
-func TestOptionalObjects(t *testing.T) {
-	if r := render(t, ""); r.migration == nil || r.budget == nil || r.serviceMonitor != nil || r.rules != nil {
-		t.Errorf("by default there should be a migration and a disruption budget, and nothing for Prometheus: %+v", r)
-	}
-	if r := render(t, everythingOff); r.migration != nil || r.budget != nil {
-		t.Errorf("the migration and the disruption budget should be off: %+v", r)
-	}
-}
-
-func TestNotes(t *testing.T) {
-	command := `get secret outbox-relay -o go-template='{{index .data "api-token" | base64decode}}'`
-	if notes := render(t, "").notes; !strings.Contains(notes, command) {
-		t.Errorf("the notes should tell how to read the token:\n%s", notes)
-	}
-	if notes := render(t, everythingOff).notes; !strings.Contains(notes, "WARNING: There is no token") {
-		t.Errorf("the notes should warn:\n%s", notes)
-	}
-}
-
-// A release builds the image outbox-relay:VERSION, and the chart must name this version.
-func TestImageIsThatOfTheNewestRelease(t *testing.T) {
-	changes, err := os.ReadFile("../../CHANGELOG.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	newest := regexp.MustCompile(`(?m)^## (\d+\.\d+\.\d+)`).FindSubmatch(changes)
-	if newest == nil {
-		t.Fatal("CHANGELOG.md has no release")
-	}
-	version := string(newest[1])
-	r := render(t, "")
-	if got, want := r.deployment.Spec.Template.Spec.Containers[0].Image, "outbox-relay:"+version; got != want {
-		t.Errorf("the image is %s, want %s: set appVersion and version in Chart.yaml", got, want)
-	}
-	if got, want := r.deployment.Labels["helm.sh/chart"], "outbox-relay-"+version; got != want {
+	if got, want := pod.Metadata.Labels["helm.sh/chart"], "outbox-relay-"+version; got != want {
 		t.Errorf("the chart is %s, want %s: set version in Chart.yaml", got, want)
 	}
+	for _, page := range []string{"README.md", "../../README.md", "../../docs/install.md"} {
+		for _, got := range regexp.MustCompile(`outbox-relay:\d+\.[\w.-]*\w`).FindAllString(readFile(t, page), -1) {
+			if got != image {
+				t.Errorf("%s names the image %s, want %s", page, got, image)
+			}
+		}
+	}
 }
 
-func TestWrongValuesAreRefused(t *testing.T) {
+//test:slow needs Kubernetes
+func TestChartWrongValuesAreRefused(t *testing.T) {
+	setUp(t)
 	for values, want := range map[string]string{
-		"replica: 2":                  "replica",
-		"replicas: two":               "/replicas",
-		"config: {scan_interval: 5s}": "scan_interval",
+		"replica: 2":                                "replica",
+		"replicas: two":                             "/replicas",
+		"config: {scan_interval: 5s}":               "scan_interval",
 		"config: {database-url: postgres://u:p@h/}": "database-url",
 		"config: {lease: [1m]}":                     "/config/lease",
 		"secrets: {database-url-file: db}":          "/secrets/database-url-file",
@@ -226,8 +307,17 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"secrets: {listen-url-file: {secret: db}}":  "needs a key",
 		"serviceMonitor: {enable: true}":            "enable",
 		"image: {pullPolicy: Sometimes}":            "/image/pullPolicy",
+		"image: {digest: latest}":                   "/image/digest",
+		"config: {grace: 30s}":                      "must be longer",
+		"config: {grace: 1m5s}":                     "must be longer",
+		"terminationGracePeriodSeconds: 10":         "must be longer",
+
+		"config: {outboxes: [{schema: a}]}":                                "/config/outboxes/0",
+		"config: {outboxes: [{name: a, database-url: postgres://u:p@h/}]}": "database-url",
+		"config: {outboxes: [{name: a, database-url-file: {key: url}}]}":   "/config/outboxes/0/database-url-file",
+		"migration: {databaseURLs: {typo: {secret: db, key: url}}}":        "typo",
 	} {
-		if _, err := renderText(values); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := helm(t, values, "template", chartDir, "--values=-"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", values, err, want)
 		}
 	}

@@ -1,53 +1,36 @@
+{{- /* At most 53 characters, so that the name of the migration's Job has at most 63. */ -}}
 {{- define "outbox-relay.name" -}}
-{{- if contains .Chart.Name .Release.Name -}}
-{{ .Release.Name | trunc 50 | trimSuffix "-" }}
-{{- else -}}
-{{ printf "%s-%s" .Release.Name .Chart.Name | trunc 50 | trimSuffix "-" }}
-{{- end -}}
+{{- $name := .Values.nameOverride | default .Chart.Name }}
+{{- $full := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) }}
+{{- .Values.fullnameOverride | default $full | trunc 53 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "outbox-relay.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "outbox-relay.name" .) "default" .Values.serviceAccount.create) }}
 {{- end }}
 
 {{- define "outbox-relay.selector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ .Values.nameOverride | default .Chart.Name | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: relay
 {{- end }}
 
+{{- /* Where labels are merged, the chart's own ones win, because selectors depend on them. */ -}}
 {{- define "outbox-relay.labels" -}}
-{{ include "outbox-relay.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
-{{- end }}
-
-{{- /* The config file. The settings that name a file lead to the volume "settings". */ -}}
-{{- define "outbox-relay.config" -}}
-http-addr: :9180
-{{- range $setting, $from := .Values.secrets }}
-{{- if $from.secret }}
-{{ $setting }}: /etc/outbox-relay/{{ $setting }}
-{{- end }}
-{{- end }}
-{{- with .Values.config }}
-{{ toYaml . }}
-{{- end }}
-{{- end }}
-
-{{- /* One file of the volume "settings", from a Secret. */ -}}
-{{- define "outbox-relay.secretFile" -}}
-- secret:
-    name: {{ .from.secret }}
-    items:
-      - key: {{ required (printf "the Secret %s for %s needs a key" .from.secret .file) .from.key }}
-        path: {{ .file }}
+{{- $origin := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service
+  "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") }}
+{{- merge (include "outbox-relay.selector" . | fromYaml) $origin (.Values.commonLabels | default dict) | toYaml }}
 {{- end }}
 
 {{- /* The fields that the pods of the relay and of the migration have in common. */ -}}
 {{- define "outbox-relay.pod" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.serviceAccount.automount }}
 enableServiceLinks: false
 securityContext:
-  runAsNonRoot: true
-  seccompProfile:
-    type: RuntimeDefault
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
@@ -63,27 +46,39 @@ tolerations:
 {{- end }}
 
 {{- define "outbox-relay.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- toYaml .Values.securityContext | nindent 2 }}
+env:
+  # Not a flag, so that commands such as `kubectl exec … outbox-relay status` use the same settings.
+  - name: OUTBOX_CONFIG
+    value: /etc/outbox-relay/config.yaml
+  {{- if .Values.databaseCA.secret }}
+  - name: PGSSLMODE
+    value: verify-full
+  - name: PGSSLROOTCERT
+    value: /etc/outbox-relay/database-ca
+  {{- end }}
+  {{- with .Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 volumeMounts:
   - name: settings
     mountPath: /etc/outbox-relay
     readOnly: true
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 resources:
   {{- toYaml .Values.resources | nindent 2 }}
 {{- end }}
 
-{{- /* The variables that make the relay check the certificate of PostgreSQL. */ -}}
-{{- define "outbox-relay.databaseCA" -}}
-{{- if .Values.databaseCA.secret -}}
-- name: PGSSLMODE
-  value: verify-full
-- name: PGSSLROOTCERT
-  value: /etc/outbox-relay/database-ca
+{{- /* Fails if Kubernetes would kill a relay that still waits for confirms. Templates can parse a duration only by adding it to a date. */ -}}
+{{- define "outbox-relay.checkGrace" -}}
+{{- $grace := dig "grace" "20s" (.Values.config | default dict) | toString }}
+{{- $seconds := toDate "2006Z07" "1970Z" | mustDateModify $grace | unixEpoch | int }}
+{{- if ge $seconds (int .Values.terminationGracePeriodSeconds) }}
+{{- fail (printf "terminationGracePeriodSeconds (%v) must be longer than config.grace (%s)" .Values.terminationGracePeriodSeconds $grace) }}
 {{- end }}
 {{- end }}

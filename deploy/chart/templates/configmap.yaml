@@ -6,4 +6,4 @@ metadata:
     {{- include "outbox-relay.labels" . | nindent 4 }}
 data:
   config.yaml: |
-    {{- include "outbox-relay.config" . | nindent 4 }}
+    {{- (include "outbox-relay.relaySettings" . | fromYaml).config | nindent 4 }}

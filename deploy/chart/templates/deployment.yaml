@@ -1,3 +1,5 @@
+{{- include "outbox-relay.checkGrace" . }}
+{{- $settings := include "outbox-relay.relaySettings" . | fromYaml -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -16,34 +18,35 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "outbox-relay.labels" . | nindent 8 }}
+        {{- merge (include "outbox-relay.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        checksum/config: {{ include "outbox-relay.config" . | sha256sum }} # so that other settings restart the relays
+        checksum/config: {{ $settings.config | sha256sum }} # so that other settings restart the relays
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       {{- include "outbox-relay.pod" . | nindent 6 }}
+      serviceAccountName: {{ include "outbox-relay.serviceAccount" . }}
       {{- with .Values.affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               {{- include "outbox-relay.selector" . | nindent 14 }}
+        {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       containers:
         - name: outbox-relay
           {{- include "outbox-relay.container" . | nindent 10 }}
           args: [run]
-          env:
-            # Not a flag, so that commands such as `kubectl exec … outbox-relay status` use the same settings.
-            - name: OUTBOX_CONFIG
-              value: /etc/outbox-relay/config.yaml
-            {{- with include "outbox-relay.databaseCA" . }}
-            {{- . | nindent 12 }}
-            {{- end }}
           ports:
             - name: http
               containerPort: 9180
@@ -65,11 +68,9 @@ spec:
             sources:
               - configMap:
                   name: {{ include "outbox-relay.name" . }}
-              {{- range $setting, $from := .Values.secrets }}
-              {{- if $from.secret }}
-              {{- include "outbox-relay.secretFile" (dict "from" $from "file" $setting) | nindent 14 }}
+              {{- with $settings.sources }}
+              {{- toYaml . | nindent 14 }}
               {{- end }}
-              {{- end }}
-              {{- if .Values.databaseCA.secret }}
-              {{- include "outbox-relay.secretFile" (dict "from" .Values.databaseCA "file" "database-ca") | nindent 14 }}
-              {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}

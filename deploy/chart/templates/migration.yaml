@@ -1,17 +1,12 @@
 {{- if .Values.migration.enabled }}
-{{- $url := .Values.migration.databaseURL }}
-{{- /* The database URL may lead to a pooler, which a migration can't use. Then listen-url-file is set, too, and leads to the server. */ -}}
-{{- range $file := list "listen-url-file" "database-url-file" }}
-{{- if not $url.secret }}
-{{- $url = index $.Values.secrets $file | default dict }}
-{{- end }}
-{{- end }}
+{{- $settings := include "outbox-relay.migrationSettings" . | fromYaml }}
+{{- $labels := set (include "outbox-relay.labels" . | fromYaml) "app.kubernetes.io/component" "migration" }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "outbox-relay.name" . }}-migration
   labels:
-    {{- include "outbox-relay.labels" . | nindent 4 }}
+    {{- toYaml $labels | nindent 4 }}
   {{- with .Values.migration.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -19,29 +14,39 @@ metadata:
 spec:
   backoffLimit: 3 # so that Helm reports a failure, and not only that it has waited for too long
   template:
+    metadata:
+      labels:
+        {{- merge $labels (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      annotations:
+        # The config file is here, because a hook runs before the release's ConfigMap and ServiceAccount exist.
+        outbox-relay/config: |
+          {{- $settings.config | nindent 10 }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       {{- include "outbox-relay.pod" . | nindent 6 }}
+      {{- if not .Values.serviceAccount.create }}
+      serviceAccountName: {{ include "outbox-relay.serviceAccount" . }}
+      {{- end }}
       restartPolicy: Never # so that the pods remain, and their logs with the errors
       containers:
         - name: migration
           {{- include "outbox-relay.container" . | nindent 10 }}
-          # These are flags, because the ConfigMap does not exist yet when a hook runs before the installation.
-          args:
-            - migrate
-            - --database-url-file=/etc/outbox-relay/database-url-file
-            {{- with .Values.config.schema }}
-            - {{ printf "--schema=%s" . | quote }}
-            {{- end }}
-          {{- with include "outbox-relay.databaseCA" . }}
-          env:
-            {{- . | nindent 12 }}
-          {{- end }}
+          args: [migrate]
       volumes:
         - name: settings
           projected:
             sources:
-              {{- include "outbox-relay.secretFile" (dict "from" $url "file" "database-url-file") | nindent 14 }}
-              {{- if .Values.databaseCA.secret }}
-              {{- include "outbox-relay.secretFile" (dict "from" .Values.databaseCA "file" "database-ca") | nindent 14 }}
+              - downwardAPI:
+                  items:
+                    - path: config.yaml
+                      fieldRef:
+                        fieldPath: metadata.annotations['outbox-relay/config']
+              {{- with $settings.sources }}
+              {{- toYaml . | nindent 14 }}
               {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
 {{- end }}

@@ -4,10 +4,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "outbox-relay.name" . }}
   labels:
-    {{- include "outbox-relay.labels" . | nindent 4 }}
-    {{- with .Values.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- merge (include "outbox-relay.labels" . | fromYaml) (.Values.prometheusRule.labels | default dict) | toYaml | nindent 4 }}
 spec:
   {{- .Files.Get "alerts.yml" | nindent 2 }}
 {{- end }}

@@ -4,10 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "outbox-relay.name" . }}
   labels:
-    {{- include "outbox-relay.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- merge (include "outbox-relay.labels" . | fromYaml) (.Values.serviceMonitor.labels | default dict) | toYaml | nindent 4 }}
 spec:
   selector:
     matchLabels:
