@@ -15,6 +15,7 @@ tests:
       - {series: 'outbox_listener_connected{instance="r"}', values: '1x60'}
       - {series: 'outbox_missed_notifications_total{instance="r"}', values: '7x60'}
       - {series: 'outbox_oldest_transaction_age_seconds{instance="r"}', values: '30x60'}
+      - {series: 'outbox_ready{instance="r"}', values: '0 1x60'}
     alert_rule_test:
       - {eval_time: 1h, alertname: OutboxEventsWaitTooLong}
       - {eval_time: 1h, alertname: OutboxBacklogGrows}
@@ -28,6 +29,7 @@ tests:
       - {eval_time: 1h, alertname: OutboxNotificationsMissed}
       - {eval_time: 1h, alertname: OutboxOldTransaction}
       - {eval_time: 1h, alertname: OutboxRelayAbsent}
+      - {eval_time: 1h, alertname: OutboxNotReady}
 
   - name: RabbitMQ blocks, and a backlog grows
     interval: 1m
@@ -156,3 +158,36 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: r}
             exp_annotations: {summary: "Events have been paused for 1h 10m 0s, says r: was the pause forgotten?"}
+
+  - name: one outbox neither hides nor causes the alerts of another
+    interval: 1m
+    input_series:
+      - {series: 'outbox_ready{instance="r", outbox="good"}', values: '1x30'}
+      - {series: 'outbox_broker_connected{instance="r", outbox="good"}', values: '1x30'}
+      - {series: 'outbox_oldest_pending_age_seconds{instance="r", outbox="good"}', values: '0x30'}
+      - {series: 'outbox_events{instance="r", outbox="good", status="PENDING"}', values: '20000+1000x30'}
+      - {series: 'outbox_events_claimed_total{instance="r", outbox="good", reason="bulk"}', values: '0+1000x30'}
+      - {series: 'outbox_ready{instance="r", outbox="no_broker"}', values: '0x30'}
+      - {series: 'outbox_broker_connected{instance="r", outbox="no_broker"}', values: '0x30'}
+      - {series: 'outbox_oldest_pending_age_seconds{instance="r", outbox="no_broker"}', values: '700x30'}
+      - {series: 'outbox_oldest_bulk_age_seconds{instance="r", outbox="no_broker"}', values: '700x30'}
+      - {series: 'outbox_ready{instance="r", outbox="no_database"}', values: '0x30'}
+      - {series: 'outbox_broker_connected{instance="r", outbox="no_database"}', values: '1x30'}
+      - {series: 'outbox_ready{instance="r", outbox="not_migrated"}', values: '0x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: OutboxBacklogGrows}
+      - eval_time: 20m
+        alertname: OutboxBulkStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: r, outbox: no_broker}
+            exp_annotations: {summary: "no_broker: Bulk events wait, but r has claimed none for ten minutes"}
+      - eval_time: 20m
+        alertname: OutboxDatabaseAway
+        exp_alerts:
+          - exp_labels: {severity: page, instance: r, outbox: no_database}
+            exp_annotations: {summary: "no_database: r could not read the outbox for two minutes"}
+      - eval_time: 20m
+        alertname: OutboxNotReady
+        exp_alerts:
+          - exp_labels: {severity: page, instance: r, outbox: not_migrated}
+            exp_annotations: {summary: "not_migrated: r could not relay its events for two minutes"}
