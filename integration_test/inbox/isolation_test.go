@@ -195,6 +195,8 @@ func TestLatestOnlyKeepsSourcesApart(t *testing.T) {
 		headers := amqp.Table{"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": "42", "x-outbox-sequence": sequence}
 		if source != "" {
 			headers["x-outbox"] = source
+		} else { // from another publisher than the relay
+			headers["x-outbox-sequence"] = int32(1)
 		}
 		env.publish(uuid.NewString(), event, headers)
 	}
