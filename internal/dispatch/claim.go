@@ -18,6 +18,10 @@ const (
 	maxDoublings = 5
 	// dueRetryInterval is the wait before the next claim of due events if other sessions had locked all of them.
 	dueRetryInterval = 100 * time.Millisecond
+	// Such a claim is slow if very many are locked, as by a transaction that cancels them and stays open. So its lane is left out for
+	// lockedPauseFactor times as long as the claim took, but at most for maxLockedPause.
+	lockedPauseFactor = 10
+	maxLockedPause    = time.Second
 	// suspectTimeout is the maximum time that other events wait while a suspect is published alone. It can be short, because
 	// such an event would crash this relay at once.
 	suspectTimeout = time.Second
@@ -65,6 +69,10 @@ func (d *dispatcher) publishDue(ctx, drainCtx context.Context, lane scanner.Lane
 	if _, ok := d.window.roomInLane(lane); !ok {
 		return nil
 	}
+	if pause := time.Until(d.nextClaimAt[lane]); pause > 0 {
+		d.schedule.pollWithin(pause)
+		return nil
+	}
 	claim, hasSuspects, err := d.claimDue(ctx, drainCtx, lane, false)
 	if hasSuspects && !time.Now().Before(d.nextSuspectAt) {
 		claim, err = d.publishSuspect(ctx, drainCtx, lane)
@@ -103,8 +111,12 @@ func (d *dispatcher) claimDue(ctx, drainCtx context.Context, lane scanner.Lane, 
 	limit = scanner.Limit{Events: min(limit.Events, share.Events), Bytes: min(limit.Bytes, share.Bytes)}
 	claimCtx, cancel := context.WithTimeout(drainCtx, d.claimTimeout.duration(d.opts.Lease))
 	defer cancel()
+	began := time.Now()
 	claim, hasSuspects, err = d.table.Outbox.ClaimDue(claimCtx, lane, suspects, limit)
 	if err = d.claimTimeout.adjust(claimCtx, d.opts.Lease, err); err == nil {
+		if len(claim.Events)+len(claim.HeldKeys) == 0 && !claim.More && !hasSuspects && lane != scanner.ClaimLane {
+			d.nextClaimAt[lane] = time.Now().Add(min(lockedPauseFactor*time.Since(began), maxLockedPause))
+		}
 		reason := ReasonDue
 		if lane == scanner.CapacityLane {
 			reason = ReasonBulk

@@ -32,11 +32,14 @@ type dispatcher struct {
 	claimedAt        time.Time        // when events were last claimed
 	nextSuspectAt    time.Time        // when the next suspect may be claimed
 	othersNotifiedAt time.Time        // when this relay last notified the other relays
+
+	nextClaimAt map[scanner.Lane]time.Time // when to claim again from a lane whose due events were all locked
 }
 
 func newDispatcher(r *Relay) *dispatcher {
 	return &dispatcher{
 		Relay: r, schedule: schedule{scanInterval: r.opts.ScanInterval, listener: r.listener}, confirmed: make(chan *batch, r.opts.MaxInFlight),
+		nextClaimAt: map[scanner.Lane]time.Time{},
 	}
 }
 
