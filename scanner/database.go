@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -46,9 +47,7 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts Database
 	d.presence.number = 1 + rand.Int32N(math.MaxInt32)
 	d.behindPooler.Store(opts.BehindPooler)
 	poolConfig = poolConfig.Copy()
-	if poolConfig.MaxConns < MinConns || int(poolConfig.MaxConns) == runtime.NumCPU() { // pgx's default on a large machine
-		poolConfig.MaxConns = MinConns
-	}
+	poolConfig.MaxConns = poolSize(poolConfig, runtime.NumCPU())
 	if opts.ManyOutboxes {
 		d.sharing, d.lockTimeout = newSharing(int(poolConfig.MaxConns)), sharedLockTimeout
 		poolConfig.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
@@ -74,6 +73,14 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts Database
 		return nil, fmt.Errorf("preparing connections to PostgreSQL: %w", err)
 	}
 	return d, nil
+}
+
+// poolSize returns the configured size of the pool, but at least MinConns. It ignores pgx's default, which is the number of CPUs.
+func poolSize(config *pgxpool.Config, cpus int) int32 {
+	if int(config.MaxConns) == cpus && !strings.Contains(config.ConnString(), "pool_max_conns") {
+		return MinConns
+	}
+	return max(config.MaxConns, MinConns)
 }
 
 // BehindPooler reports whether the connections so far have led through a pooler in transaction mode.
