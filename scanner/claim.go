@@ -193,6 +193,7 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	if err != nil {
 		return claimResult{}, fmt.Errorf("claiming events: %w", err)
 	}
+	s.usage.isLocked.Store(false) // other statements may succeed in spite of the lock
 	if changed > 0 {
 		s.refused.recordAccepted(claiming)
 		if s.db.sharing != nil {

@@ -33,6 +33,8 @@ func severity(pg *pgconn.PgError) string { return cmp.Or(pg.SeverityUnlocalized,
 // errTableLocked explains why a statement has timed out.
 var errTableLocked = errors.New("another session has locked the table (see pg_locks)")
 
+var errNoFreeConn = errors.New("waiting for a free connection (pool_max_conns in the database's URL)")
+
 // errUnchanged means that a statement succeeded, but did not change an event that it should have changed.
 var errUnchanged = &pgconn.PgError{
 	Severity: "ERROR", Code: "27000", // triggered_data_change_violation

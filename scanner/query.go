@@ -29,11 +29,17 @@ func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read f
 		if !isLockTimeout(err) {
 			return err
 		}
-		// If ctx ended during a statement, pgx would close the connection.
-		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < s.db.lockTimeout*3/2 {
+		s.usage.isLocked.Store(true)
+		if !s.db.hasTimeForLock(ctx) {
 			<-ctx.Done()
 		}
 	}
+}
+
+// hasTimeForLock reports whether a statement that waits for a lock fails before ctx ends. Otherwise pgx would close the connection.
+func (d *Database) hasTimeForLock(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return !ok || time.Until(deadline) >= d.lockTimeout*3/2
 }
 
 // queryOnce executes a statement. If another session has locked one of the rows that the statement changes, queryOnce returns an error.

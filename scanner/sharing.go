@@ -45,7 +45,7 @@ type failure struct {
 type usage struct {
 	conns      semaphore
 	hasBacklog atomic.Bool // whether claims reach their limit
-	isLocked   atomic.Bool // whether the last statement has waited in vain for a lock
+	isLocked   atomic.Bool // whether a statement has found a table locked since the last successful claim
 }
 
 // semaphore contains a value for each connection that is in use.
@@ -98,9 +98,10 @@ func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
 	if shared == nil {
 		return s.db.Use(ctx, use)
 	}
-	limits := []semaphore{s.usage.conns}
-	if s.usage.isLocked.Load() {
-		limits = append(limits, shared.lockedConns)
+	limits, reason := []semaphore{s.usage.conns}, errNoFreeConn
+	isLocked := s.usage.isLocked.Load()
+	if isLocked {
+		limits, reason = append(limits, shared.lockedConns), errTableLocked
 	} else if s.usage.hasBacklog.Load() {
 		limits = append(limits, shared.backlogConns)
 	}
@@ -109,10 +110,11 @@ func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
 		case limit <- struct{}{}:
 			defer func() { <-limit }()
 		case <-ctx.Done():
-			return fmt.Errorf("waiting for a free connection (pool_max_conns in the database's URL): %w", ctx.Err())
+			return fmt.Errorf("%w: %w", reason, ctx.Err())
 		}
 	}
-	err := s.db.Use(ctx, use)
-	s.usage.isLocked.Store(isLockTimeout(err))
-	return err
+	if isLocked && !s.db.hasTimeForLock(ctx) {
+		return fmt.Errorf("%w: %w", errTableLocked, context.DeadlineExceeded)
+	}
+	return s.db.Use(ctx, use)
 }
