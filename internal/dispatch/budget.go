@@ -36,7 +36,9 @@ func (b *Budget) allot(w *window, usedBytes int64, hasBacklog bool) int64 {
 	return own + extra
 }
 
-func (b *Budget) addOutboxes(n int64) {
+// AddOutboxes changes the number of outboxes by n, which may be negative. An outbox must be counted while it runs. Count it as soon as it is
+// known, because otherwise those that start earlier use its part.
+func (b *Budget) AddOutboxes(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.outboxes += n
@@ -51,15 +53,11 @@ type share struct {
 
 // join lets budget set the limits of the window, until leave is called.
 func (w *window) join(budget *Budget) (leave func()) {
-	budget.addOutboxes(1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.share = &share{budget: budget, maxEvents: w.maxEvents}
 	w.resize()
-	return func() {
-		budget.allot(w, 0, false)
-		budget.addOutboxes(-1)
-	}
+	return func() { budget.allot(w, 0, false) }
 }
 
 // grow borrows from the Budget, if there is one. Call it whenever the limits are reached.

@@ -2,18 +2,19 @@ package dispatch
 
 import "testing"
 
-// One outbox after another fills its window and gets stuck. Together they keep the limit, and the last still has room.
+// One outbox after another starts, fills its window and gets stuck. Together they keep the limit, and the last still has room.
 func TestStuckOutboxesCannotUseUpTheBudget(t *testing.T) {
 	const total, outboxes = 64 << 20, 200
 	budget := NewBudget(total)
+	budget.AddOutboxes(outboxes)
 	windows := make([]*window, outboxes)
 	for i := range windows {
 		windows[i] = newWindow(2000, total)
-		defer windows[i].join(budget)()
 	}
 	last := windows[outboxes-1]
 	var inFlight int64
 	for _, w := range windows {
+		defer w.join(budget)()
 		w.grow()
 		w.bytes = w.maxBytes
 		inFlight += w.bytes
