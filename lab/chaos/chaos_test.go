@@ -4,16 +4,16 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
 
 func TestChaos(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a minute and a half")
 	}
-	o := options{seed: 2456, duration: 55 * time.Second, relays: 4, out: t.Output(), verbose: true}
+	o := options{seed: 2456, duration: 55 * time.Second, relays: 4, outboxes: 3, out: t.Output(), verbose: true}
 	if err := run(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}

@@ -23,6 +23,7 @@ import (
 // consumer is an inbox.Consumer whose effect has no unique key, so that the test can find effects that were applied twice. It connects to
 // RabbitMQ through proxies, so that it can lose its connection between the commit and the acknowledgement, as in a crash.
 type consumer struct {
+	outbox *outbox
 	ledger *ledger
 	link   proxies
 
@@ -31,8 +32,8 @@ type consumer struct {
 }
 
 // declareQueues declares the exchange in the same way as the relay, and the queues for events and dead letters with their bindings.
-func (p endpoints) declareQueues() error {
-	conn, err := amqp.Dial(p.amqpURL)
+func (o *outbox) declareQueues() error {
+	conn, err := amqp.Dial(o.amqpURL)
 	if err != nil {
 		return err
 	}
@@ -50,7 +51,7 @@ func (p endpoints) declareQueues() error {
 	}{{queue, "chaos.*", false}, {orderedQueue, "ordered.*", true}} {
 		// A queue that has more messages than a new limit allows drops them, unless it already rejects what is too much.
 		arguments := amqp.Table{"x-single-active-consumer": q.ordered, "x-overflow": "reject-publish"}
-		if p.quorum {
+		if o.quorum {
 			arguments["x-queue-type"] = "quorum"
 		}
 		if _, err := channel.QueueDeclare(q.name, true, false, false, false, arguments); err != nil {
@@ -70,8 +71,8 @@ func (p endpoints) declareQueues() error {
 }
 
 // countDeadLetters returns the number of messages in the dead-letter queue.
-func (p endpoints) countDeadLetters() (int, error) {
-	conn, err := amqp.Dial(p.amqpURL)
+func (o *outbox) countDeadLetters() (int, error) {
+	conn, err := amqp.Dial(o.amqpURL)
 	if err != nil {
 		return 0, err
 	}
@@ -85,16 +86,16 @@ func (p endpoints) countDeadLetters() (int, error) {
 }
 
 // run consumes from both queues until ctx is done.
-func (c *consumer) run(ctx context.Context, urls endpoints, log io.Writer) error {
-	pool, err := pgxpool.New(ctx, urls.databaseURL)
+func (c *consumer) run(ctx context.Context, log io.Writer) error {
+	pool, err := pgxpool.New(ctx, c.outbox.databaseURL)
 	if err != nil {
 		return err
 	}
 	defer pool.Close()
 	o := inbox.DefaultOptions()
 	o.Name, o.DeadLetterExchange = "chaos", deadLetters
-	o.AMQPURLs = c.link.URLs()
-	o.Database = pool
+	o.AMQPURLs = c.link.vhostURLs(c.outbox.name)
+	o.Database, o.Schema = pool, inbox.Schema(c.outbox.schema)
 	o.Handle, o.Observe = c.handle, c.observe
 	o.Logger = slog.New(slog.NewTextHandler(log, nil))
 	var group errgroup.Group
@@ -123,16 +124,17 @@ func (c *consumer) handle(ctx context.Context, tx pgx.Tx, m *inbox.Message) erro
 			return err
 		}
 	}
-	_, err = tx.Exec(ctx, "insert into chaos.effects (number) values ($1)", d.number)
+	_, err = tx.Exec(ctx, "insert into effects (number) values ($1)", d.number)
 	return err
 }
 
 // observe records the outcome of each delivery. For one in 2000 it cuts the connection, so that the message is not acknowledged.
 func (c *consumer) observe(m *inbox.Message, outcome inbox.Outcome) {
 	d, err := read(&m.Delivery)
-	if err != nil {
+	if err != nil || !c.ledger.knows(d.number) {
 		return // handle has recorded it
 	}
+	d.vhost = c.outbox.name
 	c.ledger.deliver(d, outcome)
 	c.mu.Lock()
 	dies := c.random.IntN(2000) == 0
@@ -148,6 +150,7 @@ func (c *consumer) observe(m *inbox.Message, outcome inbox.Outcome) {
 // read parses a message. It returns an error if the numbers in the properties and in the body differ.
 func read(m *amqp.Delivery) (d delivery, err error) {
 	d.redelivered = m.Redelivered
+	d.outboxName, _ = m.Headers["x-outbox"].(string)
 	if d.id, err = uuid.Parse(m.MessageId); err != nil {
 		return d, err
 	}

@@ -138,8 +138,12 @@ func (w *harness) inject(ctx context.Context, together []fault, seed, n uint64) 
 }
 
 func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, err *error) {
-	logf := func(format string, args ...any) { w.logf(f.kind+": "+format, args...) }
-	*err = f.inject(ctx, &faultEnv{harness: w, logf: logf}, r)
+	o, name := pick(r, w.outboxes), f.kind
+	if f.target == database || f.target == databaseLinks || f.target == pauses {
+		name += fmt.Sprintf(" (%s, server %d)", o.name, o.server+1)
+	}
+	logf := func(format string, args ...any) { w.logf(name+": "+format, args...) }
+	*err = f.inject(ctx, &faultEnv{harness: w, outbox: o, logf: logf}, r)
 	logf("over")
 }
 
@@ -175,12 +179,13 @@ func (w *harness) waitForRecovery(ctx context.Context, since time.Time) (time.Du
 
 // published reports whether the event is marked as published. It is true for number 0, which no event has.
 func (w *harness) published(ctx context.Context, number int) (published bool, err error) {
-	conn, err := pgx.Connect(ctx, w.servers.DatabaseURL)
-	if err != nil {
-		return false, err
+	o := w.ledger.outboxOf(number)
+	if o == nil {
+		return true, nil
 	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	err = conn.QueryRow(ctx, `select not exists (select from outbox.events
-		where aggregate_id = $1::bigint::text and status <> 'PUBLISHED')`, number).Scan(&published)
+	err = o.withConn(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `select not exists (select from events
+			where aggregate_id = $1::bigint::text and status <> 'PUBLISHED')`, number).Scan(&published)
+	})
 	return published, err
 }

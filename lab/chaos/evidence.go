@@ -24,8 +24,8 @@ func (e *entry) describe() string {
 		}
 		return t.Format("15:04:05.000")
 	}
-	return fmt.Sprintf("COMMIT sent %s, due %s, delivered %d times (first %s, last %s), highest attempt %d",
-		at(e.sent), at(e.due), e.deliveries, at(e.first), at(e.last), e.attempt)
+	return fmt.Sprintf("%s, COMMIT sent %s, due %s, delivered %d times (first %s, last %s), highest attempt %d",
+		e.outbox.name, at(e.sent), at(e.due), e.deliveries, at(e.first), at(e.last), e.attempt)
 }
 
 // logEvidence writes to the timeline what is known about an event: the faults at that time, its row in the table, and the lines about it in
@@ -39,7 +39,7 @@ func (w *harness) logEvidence(ctx context.Context, conn *pgx.Conn, number int, e
 	}
 	var row, id string
 	var claim *string
-	err := conn.QueryRow(ctx, `select (to_jsonb(e) - 'payload')::text, id::text, claim_id::text from outbox.events e
+	err := conn.QueryRow(ctx, `select (to_jsonb(e) - 'payload')::text, id::text, claim_id::text from events e
 		where aggregate_id = $1::bigint::text`, number).Scan(&row, &id, &claim)
 	if err != nil {
 		w.logf("  in the outbox: %v", err)

@@ -38,7 +38,8 @@ const (
 // faultEnv is what a fault can use to do its work.
 type faultEnv struct {
 	*harness
-	logf func(format string, args ...any) // writes a line about this fault to the timeline
+	outbox *outbox                          // for faults of one table, one vhost or one PostgreSQL server
+	logf   func(format string, args ...any) // writes a line about this fault to the timeline
 }
 
 var faults = []fault{
@@ -53,9 +54,9 @@ var faults = []fault{
 	{"broker frozen", broker, false, freezeBroker},
 	{"broker memory alarm", broker, false, raiseMemoryAlarm},
 	{"broker connections closed", brokerLinks, false, closeConnections},
-	{"broker links cut", brokerLinks, false, breakProxies((*slot).toBroker, (*stack.Proxy).Cut)},
-	{"broker links stalled", brokerLinks, false, breakProxies((*slot).toBroker, (*stack.Proxy).Stall)},
-	{"broker links forgotten", brokerLinks, false, breakProxies((*slot).toBroker, (*stack.Proxy).StallOpen)},
+	{"broker links cut", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).Cut)},
+	{"broker links stalled", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).Stall)},
+	{"broker links forgotten", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).StallOpen)},
 	{"broker forbids publishing", brokerLinks, false, forbidPublishing},
 	{"broker exchange deleted", brokerLinks, true, deleteExchange},
 	{"broker queues full", brokerLinks, false, limitQueues},
@@ -66,10 +67,10 @@ var faults = []fault{
 	{"database read-only", database, false, makeReadOnly},
 	{"database refuses connections", databaseLinks, true, limitConnections},
 	{"database backends terminated", databaseLinks, true, terminateBackends},
-	{"database links cut", databaseLinks, true, breakProxies((*slot).toDatabase, (*stack.Proxy).Cut)},
-	{"database links stalled", databaseLinks, true, breakProxies((*slot).toDatabase, (*stack.Proxy).Stall)},
-	{"database links forgotten", databaseLinks, true, breakProxies((*slot).toDatabase, (*stack.Proxy).StallOpen)},
-	{"listener stalled", databaseLinks, false, breakProxies((*slot).toDatabase, (*stack.Proxy).StallListeners)},
+	{"database links cut", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).Cut)},
+	{"database links stalled", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).Stall)},
+	{"database links forgotten", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).StallOpen)},
+	{"listener stalled", databaseLinks, false, breakProxies(toDatabase, (*stack.Proxy).StallListeners)},
 	{"events paused", pauses, false, pauseEvents},
 }
 
@@ -79,8 +80,10 @@ var clusterFaults = []fault{
 	{"broker nodes restarted one by one", broker, false, upgradeNodes},
 }
 
-func (b *slot) toBroker() proxies   { return b.rabbitmq }
-func (b *slot) toDatabase() proxies { return b.postgres }
+func toBroker(b *slot, _ *outbox) proxies   { return b.rabbitmq }
+func toDatabase(b *slot, o *outbox) proxies { return proxies{b.postgres[o.server]} }
+
+func (f *faultEnv) postgres() *stack.Server { return f.databases[f.outbox.server].Postgres }
 
 func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
@@ -193,7 +196,7 @@ func closeConnections(ctx context.Context, f *faultEnv, _ *rand.Rand) error {
 	f.logf("broker connections closed by an operator")
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	if _, err := f.servers.Rabbitmqctl(ctx, "close_all_connections", "chaos"); err != nil {
+	if _, err := f.servers.Rabbitmqctl(ctx, "close_all_connections", "--global", "chaos"); err != nil {
 		f.logf("they were not: %.100q", err.Error())
 	}
 	return nil
@@ -203,26 +206,26 @@ func restartDatabase(kill bool) func(context.Context, *faultEnv, *rand.Rand) err
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		away := randomUpTo(r, 2*lease)
 		f.logf("database ends (kill -9: %t), %s away", kill, away)
-		end := f.servers.Postgres.Kill
+		end := f.postgres().Kill
 		if !kill {
-			end = func() error { return f.servers.Postgres.Stop(ctx) }
+			end = func() error { return f.postgres().Stop(ctx) }
 		}
 		if err := end(); err != nil {
 			return err
 		}
 		sleep(ctx, away)
-		return f.servers.Postgres.Start(ctx)
+		return f.postgres().Start(ctx)
 	}
 }
 
 func freezeDatabase(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	frozen := randomBetween(r, 500*time.Millisecond, 2*lease)
 	f.logf("database frozen for %s", frozen)
-	if err := f.servers.Postgres.Freeze(); err != nil {
+	if err := f.postgres().Freeze(); err != nil {
 		return err
 	}
 	sleep(ctx, frozen)
-	return f.servers.Postgres.Thaw()
+	return f.postgres().Thaw()
 }
 
 func lockTable(ctx context.Context, f *faultEnv, r *rand.Rand) error {
@@ -230,7 +233,7 @@ func lockTable(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	return f.onDatabase(ctx, func(conn *pgx.Conn) error {
 		tx, err := conn.Begin(ctx)
 		if err == nil {
-			_, err = tx.Exec(ctx, "lock table outbox.events in access exclusive mode")
+			_, err = tx.Exec(ctx, "lock table events in access exclusive mode")
 		}
 		if err != nil {
 			return err
@@ -257,7 +260,7 @@ func terminateBackends(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 func (f *faultEnv) onDatabase(ctx context.Context, do func(*pgx.Conn) error) error {
 	connecting, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	conn, err := pgx.Connect(connecting, f.servers.DatabaseURL)
+	conn, err := pgx.Connect(connecting, f.outbox.databaseURL)
 	if err == nil {
 		defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 		err = do(conn)
@@ -269,7 +272,7 @@ func (f *faultEnv) onDatabase(ctx context.Context, do func(*pgx.Conn) error) err
 }
 
 // breakProxies returns a fault that breaks the proxies of one relay, or of all relays, and restores them after a random time.
-func breakProxies(link func(*slot) proxies, breakIt func(*stack.Proxy)) func(context.Context, *faultEnv, *rand.Rand) error {
+func breakProxies(link func(*slot, *outbox) proxies, breakIt func(*stack.Proxy)) func(context.Context, *faultEnv, *rand.Rand) error {
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		hit, lasting := slices.Clone(f.relayGroup.slots), randomBetween(r, 200*time.Millisecond, 15*time.Second)
 		if r.IntN(2) == 0 {
@@ -278,12 +281,12 @@ func breakProxies(link func(*slot) proxies, breakIt func(*stack.Proxy)) func(con
 		var who []string
 		for _, b := range hit {
 			who = append(who, fmt.Sprint(b.number))
-			link(b).ForEach(breakIt)
+			link(b, f.outbox).ForEach(breakIt)
 		}
 		f.logf("links of relay %s broken for %s", strings.Join(who, ", "), lasting)
 		sleep(ctx, lasting)
 		for _, b := range hit {
-			if err := link(b).Resume(); err != nil {
+			if err := link(b, f.outbox).Resume(); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,11 +30,13 @@ type ledger struct {
 	failed      int                       // failed attempts of consumers
 	unexpected  []string                  // messages that no writer has sent
 	disorder    []string                  // effects of such events that were not applied right after those of the event before
+	misplaced   []string                  // messages in the vhost or with the name of another outbox
 	changedIDs  map[int]map[uuid.UUID]int // events that arrived with several ids, with the number of deliveries for each id
 }
 
 // entry is the record of an event.
 type entry struct {
+	outbox      *outbox
 	state       state
 	quietPeriod int       // in which it was committed
 	sent        time.Time // just before COMMIT
@@ -60,12 +63,12 @@ func newLedger() *ledger {
 	return &ledger{events: make([]entry, 1), waiting: map[int]struct{}{}, changedIDs: map[int]map[uuid.UUID]int{}}
 }
 
-// reserve reserves n consecutive event numbers, and returns the first.
-func (l *ledger) reserve(n int) int {
+// reserve reserves n consecutive event numbers for an outbox, and returns the first.
+func (l *ledger) reserve(o *outbox, n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first := len(l.events)
-	l.events = append(l.events, make([]entry, n)...)
+	l.events = append(l.events, slices.Repeat([]entry{{outbox: o}}, n)...)
 	return first
 }
 
@@ -122,7 +125,9 @@ type delivery struct {
 	number      int
 	id          uuid.UUID
 	attempt     int
-	redelivered bool // RabbitMQ had delivered the same message before
+	vhost       string
+	outboxName  string // the header x-outbox
+	redelivered bool   // RabbitMQ had delivered the same message before
 }
 
 func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
@@ -136,6 +141,11 @@ func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
 		return // the consumer tries the message again
 	}
 	e := &l.events[d.number]
+	if d.vhost != e.outbox.name {
+		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG VHOST: number %d of %s arrived in %q", d.number, e.outbox.name, d.vhost))
+	} else if d.outboxName != e.outbox.name {
+		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG NAME: number %d of %s has the x-outbox %q", d.number, e.outbox.name, d.outboxName))
+	}
 	l.received++
 	e.last = time.Now()
 	e.deliveries++
@@ -167,6 +177,13 @@ func (l *ledger) knows(number int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return number > 0 && number < len(l.events)
+}
+
+// outboxOf returns the outbox of an event, or nil for number 0.
+func (l *ledger) outboxOf(number int) *outbox {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.events[number].outbox
 }
 
 func (l *ledger) addDisorder(what string) {

@@ -6,7 +6,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 )
 
-// proxies are the proxies to all nodes of a server.
+// proxies are the proxies to all nodes of RabbitMQ, or to all PostgreSQL servers.
 type proxies []*stack.Proxy
 
 func newProxies(urls ...string) (proxies, error) {
@@ -22,11 +22,11 @@ func newProxies(urls ...string) (proxies, error) {
 	return l, nil
 }
 
-// URLs returns the URLs of the proxies.
-func (l proxies) URLs() []string {
+// vhostURLs returns the URLs of a vhost, for proxies to RabbitMQ.
+func (l proxies) vhostURLs(vhost string) []string {
 	urls := make([]string, len(l))
 	for i, proxy := range l {
-		urls[i] = proxy.URL
+		urls[i] = proxy.URL + vhost
 	}
 	return urls
 }

@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
@@ -41,23 +41,25 @@ type totals struct {
 // committed with what the consumers have received, the effects, the table of events, and the dead letters.
 func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 	began := time.Now()
-	conn, err := pgx.Connect(ctx, w.servers.DatabaseURL)
-	if err != nil {
-		return s, err
+	conns := map[*outbox]*pgx.Conn{}
+	for _, o := range w.outboxes {
+		if conns[o], err = pgx.Connect(ctx, o.databaseURL); err != nil {
+			return s, err
+		}
+		defer func() { _ = conns[o].Close(context.WithoutCancel(ctx)) }()
 	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 
 	drained := func() bool {
 		var unfinished int
-		err = conn.QueryRow(ctx, "select count(*) from outbox.events where status not in ('PUBLISHED', 'DEAD')").Scan(&unfinished)
+		unfinished, err = sum(ctx, conns, "select count(*) from events where status not in ('PUBLISHED', 'DEAD')")
 		return err != nil || unfinished == 0
 	}
 	if !waitFor(ctx, recoveryTimeout, drained) && ctx.Err() == nil {
-		w.addFinding("the outbox is not drained %s after the last fault", recoveryTimeout)
+		w.addFinding("an outbox is not drained %s after the last fault", recoveryTimeout)
 	}
 	consumed := func() bool {
 		var effects int
-		err = conn.QueryRow(ctx, "select count(distinct number) from chaos.effects").Scan(&effects)
+		effects, err = sum(ctx, conns, "select count(distinct number) from effects")
 		return err != nil || w.ledger.unreceived() == 0 && effects >= w.committed()
 	}
 	if err == nil && !waitFor(ctx, consumersTimeout, consumed) && ctx.Err() == nil {
@@ -68,30 +70,44 @@ func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 	}
 	s.drained = time.Since(began)
 	w.logf("drained")
-	w.checkRelays(ctx, conn)
+	for _, o := range w.outboxes[:len(w.databases)] { // one on each server
+		w.checkSessions(ctx, conns[o])
+	}
+	w.checkRelays(ctx)
 	if err := w.relayGroup.stop(); err != nil {
 		w.addFinding("%v", err)
 	}
 	w.checkProcesses()
 	w.checkLogs()
-	if err := w.checkTable(ctx, conn); err != nil {
-		return s, err
+	effects := map[int]int{}
+	for o, conn := range conns {
+		if err := errors.Join(w.checkTable(ctx, o, conn), addEffects(ctx, conn, effects)); err != nil {
+			return s, err
+		}
+		if dead, err := o.countDeadLetters(); err != nil || dead > 0 {
+			w.addFinding("%d dead letters of the consumers of %s, %v", dead, o.name, err)
+		}
 	}
-	if dead, err := (endpoints{amqpURL: w.servers.AMQPURL}).countDeadLetters(); err != nil || dead > 0 {
-		w.addFinding("%d dead letters of consumers, %v", dead, err)
-	}
-	if err := conn.QueryRow(ctx, "select sum(position) from chaos.written").Scan(&s.ordered); err != nil {
-		return s, err
-	}
-	effects, err := readEffects(ctx, conn)
-	if err != nil {
+	if s.ordered, err = sum(ctx, conns, "select sum(position) from written"); err != nil {
 		return s, err
 	}
 	wrong := w.compare(&s, effects)
 	for _, n := range wrong[:min(len(wrong), maxEvidence)] {
-		w.logEvidence(ctx, conn, n, w.ledger.events[n])
+		w.logEvidence(ctx, conns[w.ledger.outboxOf(n)], n, w.ledger.events[n])
 	}
 	return s, nil
+}
+
+// sum adds up the results of a query in all outboxes.
+func sum(ctx context.Context, conns map[*outbox]*pgx.Conn, query string) (total int, err error) {
+	for o, conn := range conns {
+		var n int
+		if err := conn.QueryRow(ctx, query).Scan(&n); err != nil {
+			return 0, fmt.Errorf("%s: %w", o.name, err)
+		}
+		total += n
+	}
+	return total, nil
 }
 
 func (w *harness) committed() (n int) {
@@ -105,19 +121,18 @@ func (w *harness) committed() (n int) {
 	return n
 }
 
-// readEffects returns the number of effects of each event, by event number.
-func readEffects(ctx context.Context, conn *pgx.Conn) (map[int]int, error) {
-	rows, err := conn.Query(ctx, "select number, count(*) from chaos.effects group by number")
+// addEffects adds the number of effects of each event in one outbox to effects, by event number.
+func addEffects(ctx context.Context, conn *pgx.Conn, effects map[int]int) error {
+	rows, err := conn.Query(ctx, "select number, count(*) from effects group by number")
 	if err != nil {
-		return nil, fmt.Errorf("reading the effects: %w", err)
+		return fmt.Errorf("reading the effects: %w", err)
 	}
-	effects := map[int]int{}
 	var number, n int
 	_, err = pgx.ForEachRow(rows, []any{&number, &n}, func() error {
-		effects[number] = n
+		effects[number] += n
 		return nil
 	})
-	return effects, err
+	return err
 }
 
 // compare checks all event numbers, and returns those that were lost or invented.
@@ -174,6 +189,9 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 	for _, what := range l.disorder {
 		w.addFinding("OUT OF ORDER: %s", what)
 	}
+	for _, what := range l.misplaced {
+		w.addFinding("%s", what)
+	}
 	for _, what := range l.unexpected {
 		s.invented++
 		w.addFinding("INVENTED: %s", what)
@@ -192,24 +210,24 @@ func (w *harness) isExplained(e *entry) bool {
 }
 
 // checkTable checks that every event is PUBLISHED.
-func (w *harness) checkTable(ctx context.Context, conn *pgx.Conn) error {
-	rows, err := conn.Query(ctx, `select (to_jsonb(e) - 'payload' || jsonb_build_object('now', now()))::text from outbox.events e
+func (w *harness) checkTable(ctx context.Context, o *outbox, conn *pgx.Conn) error {
+	rows, err := conn.Query(ctx, `select (to_jsonb(e) - 'payload' || jsonb_build_object('now', now()))::text from events e
 		where status <> 'PUBLISHED' order by sequence limit 20`)
 	if err != nil {
 		return fmt.Errorf("reading the outbox: %w", err)
 	}
 	var event string
 	_, err = pgx.ForEachRow(rows, []any{&event}, func() error {
-		w.addFinding("not PUBLISHED: %s", event)
+		w.addFinding("not PUBLISHED in %s: %s", o.name, event)
 		return nil
 	})
 	return err
 }
 
-// checkRelays checks that the relays do not have more goroutines, sessions and connections than at the beginning.
-func (w *harness) checkRelays(ctx context.Context, conn *pgx.Conn) {
+// checkSessions checks that a PostgreSQL server has only sessions of running relays, and that outboxes share them.
+func (w *harness) checkSessions(ctx context.Context, conn *pgx.Conn) {
 	relays := len(w.relayGroup.findSlots(true))
-	most := max(scanner.MinConns, runtime.NumCPU()) + 1 // the connections of the pool, and the listener
+	most := scanner.MinConns + 1 // the connections of the pool, and the listener
 	var sessions string
 	quiet := waitFor(ctx, cleanupTimeout, func() bool {
 		var names, largest int
@@ -221,14 +239,19 @@ func (w *harness) checkRelays(ctx context.Context, conn *pgx.Conn) {
 	if !quiet {
 		w.addFinding("%d relays should have at most %d sessions each, but there are: %s", relays, most, sessions)
 	}
+}
+
+// checkRelays checks that the relays do not have more goroutines and connections to RabbitMQ than at the beginning.
+func (w *harness) checkRelays(ctx context.Context) {
+	relays := len(w.relayGroup.findSlots(true))
 	var connections string
-	quiet = waitFor(ctx, cleanupTimeout, func() (ok bool) {
+	quiet := waitFor(ctx, cleanupTimeout, func() (ok bool) {
 		list, err := w.servers.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
 		connections = list
-		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays
+		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays*len(w.outboxes)
 	})
 	if !quiet {
-		w.addFinding("%d relays should have a connection to the broker each, but there are:\n%s", relays, connections)
+		w.addFinding("%d relays should have a connection to the broker for each outbox, but there are:\n%s", relays, connections)
 	}
 	for _, b := range w.relayGroup.findSlots(true) {
 		goroutines, err := b.relay.metric("go_goroutines")
@@ -258,7 +281,11 @@ func (w *harness) checkProcesses() {
 // checkLogs checks that the relays' logs contain no data race, panic or password.
 func (w *harness) checkLogs() {
 	never := []string{"WARNING: DATA RACE", "panic: ", "fatal error: "}
-	for _, raw := range []string{w.servers.DatabaseURL, w.servers.AMQPURL} {
+	urls := []string{w.servers.AMQPURL}
+	for _, server := range w.databases {
+		urls = append(urls, server.DatabaseURL)
+	}
+	for _, raw := range urls {
 		u, err := url.Parse(raw)
 		if err != nil {
 			w.addFinding("%v", err)

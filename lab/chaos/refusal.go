@@ -40,9 +40,9 @@ func limitConnections(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 // forbidPublishing revokes the permission to publish to the exchange. It also closes all connections, because channels cache permissions.
 func forbidPublishing(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting := randomBetween(r, time.Second, 10*time.Second)
-	f.logf("nobody may publish to the exchange for %s", lasting)
+	f.logf("nobody may publish to the exchange of %s for %s", f.outbox.name, lasting)
 	permit := func(write string) error {
-		_, err := f.servers.Rabbitmqctl(ctx, "set_permissions", "guest", ".*", write, ".*")
+		_, err := f.servers.Rabbitmqctl(ctx, "set_permissions", "-p", f.outbox.name, "guest", ".*", write, ".*")
 		return err
 	}
 	if err := permit("^(?!" + exchange + "$)"); err != nil {
@@ -59,9 +59,9 @@ func forbidPublishing(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 // again, because the consumers make room. So events with an ordering key arrive in the wrong order if a relay does not wait for each confirm.
 func limitQueues(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	room, lasting := 1+r.IntN(5), randomBetween(r, time.Second, 10*time.Second)
-	f.logf("queues have room for %d messages for %s", room, lasting)
+	f.logf("queues of %s have room for %d messages for %s", f.outbox.name, room, lasting)
 	limit := func(messages int) error {
-		_, err := f.servers.Rabbitmqctl(ctx, "set_policy", "--apply-to", "queues", "room", "^("+queue+"|"+orderedQueue+")$",
+		_, err := f.servers.Rabbitmqctl(ctx, "set_policy", "-p", f.outbox.name, "--apply-to", "queues", "room", "^("+queue+"|"+orderedQueue+")$",
 			fmt.Sprintf(`{"max-length": %d}`, messages))
 		return err
 	}
@@ -76,16 +76,16 @@ func limitQueues(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 // bind the queue.
 func deleteExchange(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting := randomUpTo(r, 3*time.Second)
-	f.logf("exchange deleted, its queue bound again after %s", lasting)
-	if err := f.endpoints().deleteExchange(); err != nil {
+	f.logf("exchange of %s deleted, its queue bound again after %s", f.outbox.name, lasting)
+	if err := f.outbox.deleteExchange(); err != nil {
 		f.logf("the operator has no luck: %.100q", err.Error())
 	}
 	sleep(ctx, lasting)
-	return f.retry(ctx, f.endpoints().declareQueues)
+	return f.retry(ctx, f.outbox.declareQueues)
 }
 
-func (p endpoints) deleteExchange() error {
-	conn, err := amqp.Dial(p.amqpURL)
+func (o *outbox) deleteExchange() error {
+	conn, err := amqp.Dial(o.amqpURL)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (f *faultEnv) restore(ctx context.Context, statements ...string) error {
 	return f.retry(ctx, func() error {
 		connecting, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		conn, err := pgx.Connect(connecting, f.servers.DatabaseURL)
+		conn, err := pgx.Connect(connecting, f.outbox.databaseURL)
 		if err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func pauseEvents(ctx context.Context, f *faultEnv, r *rand.Rand) (err error) {
 		for _, scope := range scopes {
 			sleep(ctx, randomUpTo(r, 3*time.Second))
 			f.logf("%s %s", action, scope)
-			err = errors.Join(err, f.restore(ctx, fmt.Sprintf("select outbox.%s(%s, 'chaos')", action, scope)))
+			err = errors.Join(err, f.restore(ctx, fmt.Sprintf("select %s(%s, 'chaos')", action, scope)))
 		}
 	}
 	return err

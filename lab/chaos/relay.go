@@ -104,23 +104,20 @@ func (r *relay) get(path string, read func(*bufio.Scanner)) error {
 	return lines.Err()
 }
 
-// ready reports whether the relay can publish, and its listener is connected.
-func (r *relay) ready() bool {
-	listening := true
-	err := r.get("/readyz", func(lines *bufio.Scanner) {
-		for lines.Scan() {
-			listening = listening && !strings.Contains(lines.Text(), `"listener":"not`)
-		}
-	})
-	return err == nil && listening
+// ready reports whether the relay can publish the events of all its outboxes, and their listeners are connected.
+func (r *relay) ready(outboxes int) bool {
+	ready, _ := r.metric("outbox_ready")
+	listening, _ := r.metric("outbox_listener_connected")
+	return int(ready) == outboxes && int(listening) == outboxes && r.get("/readyz", func(*bufio.Scanner) {}) == nil
 }
 
-// metric returns the value of a metric without labels.
+// metric returns the sum of all series of a metric.
 func (r *relay) metric(name string) (value float64, err error) {
 	err = r.get("/metrics", func(lines *bufio.Scanner) {
 		for lines.Scan() {
-			if text, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
-				value, _ = strconv.ParseFloat(text, 64)
+			if line := lines.Text(); strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
+				v, _ := strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
+				value += v
 			}
 		}
 	})

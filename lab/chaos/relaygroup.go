@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -25,7 +27,7 @@ var settings = []string{
 	"OUTBOX_BATCH_SIZE=100", "OUTBOX_LOG_LEVEL=debug", "OUTBOX_LOG_FORMAT=json",
 }
 
-// slot is a place for a relay process, with its own proxies to both servers. Only one fault at a time starts and stops relays, so that the
+// slot is a place for a relay process, with its own proxies to all servers. Only one fault at a time starts and stops relays, so that the
 // fields need no lock.
 type slot struct {
 	number   int
@@ -41,21 +43,26 @@ type relayGroup struct {
 	program   string
 	dir       string // for the logs of the relays
 	settings  []string
+	outboxes  []*outbox
 	slots     []*slot
 	died      func(*relay)
 	processes []*relay // all relays that were ever started
 }
 
-func newRelayGroup(program, dir string, servers *stack.Stack, size int, died func(*relay), more ...string) (*relayGroup, error) {
-	c := &relayGroup{program: program, dir: dir, settings: append(more, settings...), died: died}
-	for i := range size {
+func (w *harness) newRelayGroup(program string, more ...string) (*relayGroup, error) {
+	c := &relayGroup{program: program, dir: w.dir, settings: append(more, settings...), outboxes: w.outboxes, died: w.reportUnexpectedExit}
+	var databaseURLs []string
+	for _, server := range w.databases {
+		databaseURLs = append(databaseURLs, strings.Replace(server.DatabaseURL, "//postgres:", "//"+relayRole+":", 1))
+	}
+	for i := range w.o.relays {
 		b := &slot{number: i + 1}
 		port, err := stack.FreePort()
 		if err == nil {
-			b.postgres, err = newProxies(strings.Replace(servers.DatabaseURL, "//postgres:", "//"+relayRole+":", 1))
+			b.postgres, err = newProxies(databaseURLs...)
 		}
 		if err == nil {
-			b.rabbitmq, err = newProxies(servers.AMQPURLs()...)
+			b.rabbitmq, err = newProxies(w.servers.AMQPURLs()...)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("preparing relay %d: %w", b.number, err)
@@ -66,14 +73,33 @@ func newRelayGroup(program, dir string, servers *stack.Stack, size int, died fun
 	return c, nil
 }
 
-// start starts a new relay in the slot. One relay in four is told, by OUTBOX_LISTEN_URL, that its database URL leads to a pooler.
+// config returns the config file for a relay in the slot. A single outbox is not written as a list, because a relay with a list shares its
+// connections and memory in another way.
+func (c *relayGroup) config(b *slot, behindPooler bool) string {
+	list := "outboxes:\n"
+	for _, o := range c.outboxes {
+		databaseURL := b.postgres[o.server].URL
+		lines := []string{"schema: " + o.schema, "database-url: " + databaseURL, "amqp-url: " + strings.Join(b.rabbitmq.vhostURLs(o.name), ",")}
+		if behindPooler {
+			lines = append(lines, "listen-url: "+databaseURL)
+		}
+		if len(c.outboxes) == 1 {
+			return strings.Join(lines, "\n")
+		}
+		list += "- name: " + o.name + "\n  " + strings.Join(lines, "\n  ") + "\n"
+	}
+	return list
+}
+
+// start starts a new relay in the slot. One relay in four is told, by listen-url, that its database URLs lead to poolers.
 func (c *relayGroup) start(b *slot, r *rand.Rand) error {
 	b.starts++
-	env := append([]string{"DATABASE_URL=" + b.postgres[0].URL, "AMQP_URL=" + strings.Join(b.rabbitmq.URLs(), ",")}, c.settings...)
-	if r.IntN(4) == 0 {
-		env = append(env, "OUTBOX_LISTEN_URL="+b.postgres[0].URL)
+	name := fmt.Sprintf("relay-%d.%d", b.number, b.starts)
+	file := filepath.Join(c.dir, name+".yaml")
+	if err := os.WriteFile(file, []byte(c.config(b, r.IntN(4) == 0)), 0o600); err != nil {
+		return err
 	}
-	started, err := startRelay(c.program, c.dir, fmt.Sprintf("relay-%d.%d", b.number, b.starts), b.httpAddr, env, c.died)
+	started, err := startRelay(c.program, c.dir, name, b.httpAddr, append([]string{"OUTBOX_CONFIG=" + file}, c.settings...), c.died)
 	if err != nil {
 		return err
 	}
@@ -96,7 +122,7 @@ func (c *relayGroup) findSlots(running bool) []*slot {
 // waitUntilReady waits until every relay can publish, and its listener is connected.
 func (c *relayGroup) waitUntilReady(ctx context.Context, limit time.Duration) error {
 	for _, b := range c.findSlots(true) {
-		if !waitFor(ctx, limit, b.relay.ready) {
+		if !waitFor(ctx, limit, func() bool { return b.relay.ready(len(c.outboxes)) }) {
 			return fmt.Errorf("%s is not ready after %s", b.relay.name, limit)
 		}
 	}

@@ -19,7 +19,7 @@ func (w *harness) report(s totals) {
 	if w.o.quorum {
 		kind = "quorum"
 	}
-	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays\n\n", w.o.seed, w.o.duration, kind, w.o.relays)
+	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays, outboxes: %d\n\n", w.o.seed, w.o.duration, kind, w.o.relays, w.o.outboxes)
 	fmt.Fprintln(out, "fault\ttimes\trecovered after, median\tlongest")
 	for _, row := range w.byKind() {
 		fmt.Fprintf(out, "%s\t%d\t%s\t%s\n", row.kind, row.times, row.at(50), row.at(100))
@@ -36,6 +36,7 @@ func (w *harness) report(s totals) {
 		{"messages delivered", s.delivered},
 		{"lost", s.lost},
 		{"invented", s.invented},
+		{"in another vhost or under another name", len(w.ledger.misplaced)},
 		{"effects not exactly once", s.misapplied},
 		{"duplicates delivered", s.duplicates},
 		{"effects twice", s.twice},

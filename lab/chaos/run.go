@@ -7,22 +7,19 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/lab/build"
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 type options struct {
 	seed     uint64
 	duration time.Duration // of the faults; the run takes about a minute longer
 	relays   int           // maximum number of relays at the same time
+	outboxes int           // at least 1
 	quorum   bool          // use a quorum queue
 	cluster  bool          // start three RabbitMQ nodes; requires quorum
 	only     string        // only faults whose names contain this text
@@ -32,8 +29,8 @@ type options struct {
 }
 
 const (
-	writers        = 4
-	consumers      = 2
+	writers        = 4 // of each outbox
+	consumers      = 2 // of each outbox
 	readyTimeout   = 5 * time.Minute
 	cleanupTimeout = 30 * time.Second // for sessions and connections to disappear
 )
@@ -41,8 +38,10 @@ const (
 // harness is a run of the test, with its servers, relays and records.
 type harness struct {
 	o          options
-	dir        string // folder for logs, which is kept if a check fails
-	servers    *stack.Stack
+	dir        string         // folder for logs, which is kept if a check fails
+	servers    *stack.Stack   // RabbitMQ and the first PostgreSQL server
+	databases  []*stack.Stack // all PostgreSQL servers
+	outboxes   []*outbox
 	relayGroup *relayGroup
 	ledger     *ledger
 	began      time.Time
@@ -87,15 +86,22 @@ func run(ctx context.Context, o options) (err error) {
 	if err := build.Relay(ctx, program, flags...); err != nil {
 		return err
 	}
-	if w.servers, err = stack.Start(ctx, stack.Options{NoFsync: true}); err != nil {
-		return err
-	}
 	defer func() {
-		if err != nil || o.keep {
-			w.keepServersLogs()
+		for i, s := range w.databases {
+			if err != nil || o.keep {
+				w.keepLogs(s, fmt.Sprintf("server-%d-", i+1))
+			}
+			err = errors.Join(err, s.Close())
 		}
-		err = errors.Join(err, w.servers.Close())
 	}()
+	for i := range min(o.outboxes, 2) {
+		s, err := stack.Start(ctx, stack.Options{NoFsync: true, NoRabbitMQ: i > 0})
+		if err != nil {
+			return err
+		}
+		w.databases = append(w.databases, s)
+	}
+	w.servers = w.databases[0]
 	if o.cluster {
 		if err := w.servers.StartCluster(ctx); err != nil {
 			return err
@@ -106,12 +112,11 @@ func run(ctx context.Context, o options) (err error) {
 
 // runScenario starts relays, consumers and writers, injects the faults, and then checks and prints the results.
 func (w *harness) runScenario(ctx context.Context, program string) (err error) {
-	urls := w.endpoints()
-	if err := w.prepare(ctx, program, urls); err != nil {
+	if err := w.createOutboxes(ctx, program); err != nil {
 		return err
 	}
 	retention := max(w.o.duration/2, 3*recoveryTimeout) // so that relays prune events during the test, but not before a lost event can be examined
-	w.relayGroup, err = newRelayGroup(program, w.dir, w.servers, w.o.relays, w.reportUnexpectedExit, "OUTBOX_RETENTION="+retention.String())
+	w.relayGroup, err = w.newRelayGroup(program, "OUTBOX_RETENTION="+retention.String())
 	if err != nil {
 		return err
 	}
@@ -133,7 +138,7 @@ func (w *harness) runScenario(ctx context.Context, program string) (err error) {
 		w.baseline = max(w.baseline, n)
 	}
 
-	stopConsumers, err := w.consume(ctx, urls)
+	stopConsumers, err := w.consume(ctx)
 	if err != nil {
 		return err
 	}
@@ -141,9 +146,12 @@ func (w *harness) runScenario(ctx context.Context, program string) (err error) {
 	var working sync.WaitGroup
 	writerCtx, stopWriters := context.WithCancel(ctx)
 	defer stopWriters()
-	failed := make([]error, writers)
-	for i := range writers {
-		wr := &writer{urls: urls, ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(20+i)))}
+	failed := make([]error, writers*len(w.outboxes))
+	for i := range failed {
+		wr := &writer{
+			outbox: w.outboxes[i/writers], ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(20+i))),
+			maxPause: time.Duration(len(w.outboxes)) * 80 * time.Millisecond, // so that more outboxes do not overload the machine
+		}
 		working.Go(func() { failed[i] = wr.run(writerCtx) })
 	}
 	faultErr := w.injectFaults(ctx, w.o.seed, w.o.duration)
@@ -168,10 +176,10 @@ func (w *harness) runScenario(ctx context.Context, program string) (err error) {
 }
 
 // consume starts the consumers, and returns a function that stops them.
-func (w *harness) consume(ctx context.Context, urls endpoints) (stop func() error, err error) {
+func (w *harness) consume(ctx context.Context) (stop func() error, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var consuming sync.WaitGroup
-	failed := make([]error, consumers)
+	failed := make([]error, consumers*len(w.outboxes))
 	var clean []func()
 	stop = func() error {
 		cancel()
@@ -181,7 +189,7 @@ func (w *harness) consume(ctx context.Context, urls endpoints) (stop func() erro
 		}
 		return errors.Join(failed...)
 	}
-	for i := range consumers {
+	for i := range failed {
 		log, err := os.Create(filepath.Join(w.dir, fmt.Sprintf("consumer-%d.log", i+1)))
 		if err != nil {
 			return nil, errors.Join(err, stop())
@@ -192,36 +200,10 @@ func (w *harness) consume(ctx context.Context, urls endpoints) (stop func() erro
 			return nil, errors.Join(err, stop())
 		}
 		clean = append(clean, link.Close)
-		c := &consumer{ledger: w.ledger, link: link, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
-		consuming.Go(func() { failed[i] = c.run(ctx, urls, log) })
+		c := &consumer{outbox: w.outboxes[i/consumers], ledger: w.ledger, link: link, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
+		consuming.Go(func() { failed[i] = c.run(ctx, log) })
 	}
 	return stop, nil
-}
-
-// endpoints returns the URLs for writers and consumers.
-func (w *harness) endpoints() endpoints {
-	return endpoints{databaseURL: w.servers.DatabaseURL, amqpURL: w.servers.AMQPURL, quorum: w.o.quorum}
-}
-
-// prepare creates the outbox, the tables of the application, and the queue.
-func (w *harness) prepare(ctx context.Context, program string, urls endpoints) error {
-	migrate := exec.CommandContext(ctx, program, "migrate")
-	migrate.Env = []string{"DATABASE_URL=" + urls.databaseURL}
-	if out, err := migrate.CombinedOutput(); err != nil {
-		return fmt.Errorf("outbox-relay migrate: %w\n%s", err, out)
-	}
-	conn, err := pgx.Connect(ctx, urls.databaseURL)
-	if err != nil {
-		return err
-	}
-	_, err = conn.Exec(ctx, sql.GrantStatements("outbox")+schema+orderedSchema)
-	if err = errors.Join(err, conn.Close(ctx)); err != nil {
-		return fmt.Errorf("making the application's tables: %w", err)
-	}
-	if err := urls.declareQueues(); err != nil {
-		return fmt.Errorf("binding the queue: %w", err)
-	}
-	return nil
 }
 
 // logf writes a line to the timeline.
@@ -249,10 +231,10 @@ func (w *harness) reportUnexpectedExit(r *relay) {
 	w.addFinding("%s ended by itself, %s", r.name, r.cmd.ProcessState)
 }
 
-// keepServersLogs moves the logs of the servers to w.dir, because the servers' folder is deleted at the end.
-func (w *harness) keepServersLogs() {
-	logs, _ := filepath.Glob(filepath.Join(w.servers.Dir, "*.log"))
+// keepLogs moves the logs of the servers to w.dir, because the servers' folder is deleted at the end.
+func (w *harness) keepLogs(servers *stack.Stack, prefix string) {
+	logs, _ := filepath.Glob(filepath.Join(servers.Dir, "*.log"))
 	for _, log := range logs {
-		_ = os.Rename(log, filepath.Join(w.dir, filepath.Base(log)))
+		_ = os.Rename(log, filepath.Join(w.dir, prefix+filepath.Base(log)))
 	}
 }

@@ -10,25 +10,17 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// endpoints are the URLs of the servers for writers and consumers, which do not use proxies.
-type endpoints struct {
-	databaseURL, amqpURL string
-	quorum               bool
-}
-
 const (
 	exchange    = "outbox"
 	queue       = "chaos"
 	deadLetters = "chaos.dead" // name of the exchange and the queue
 )
 
-// schema creates the tables of the application and the role of the relays. Each transaction inserts a row into transactions, which later
-// shows whether it was committed. The table effects has no unique key, so that it shows effects that were applied twice.
+// schema creates the tables of the application. Each transaction inserts a row into transactions, which later shows whether it was
+// committed. The table effects has no unique key, so that it shows effects that were applied twice.
 const schema = `
-create schema chaos;
-create table chaos.transactions (id bigint primary key, tombstone boolean not null default false);
-create table chaos.effects (number bigint not null);
-create role ` + relayRole + ` login in role outbox_relay;`
+create table transactions (id bigint primary key, tombstone boolean not null default false);
+create table effects (number bigint not null);`
 
 // relayRole is the role of the relays. It is not a superuser, because connection limits do not apply to superusers.
 const relayRole = "relay"
@@ -41,10 +33,11 @@ const (
 
 // writer commits transactions with events, one after another, and records them in the ledger.
 type writer struct {
-	urls   endpoints
-	ledger *ledger
-	random *rand.Rand
-	conn   *pgx.Conn // nil if not connected
+	outbox   *outbox
+	maxPause time.Duration // between two transactions
+	ledger   *ledger
+	random   *rand.Rand
+	conn     *pgx.Conn // nil if not connected
 }
 
 // run writes until ctx is done. It finishes its last transaction, and waits for the database if necessary.
@@ -66,7 +59,7 @@ func (w *writer) run(ctx context.Context) error {
 		if err := w.writeTransaction(detached); err != nil {
 			return err
 		}
-		sleep(ctx, randomUpTo(w.random, 80*time.Millisecond))
+		sleep(ctx, randomUpTo(w.random, w.maxPause))
 	}
 	return nil
 }
@@ -77,7 +70,7 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	}
 	connecting, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if w.conn, err = pgx.Connect(connecting, w.urls.databaseURL); err != nil {
+	if w.conn, err = pgx.Connect(connecting, w.outbox.databaseURL); err != nil {
 		w.conn = nil
 		sleep(ctx, 100*time.Millisecond)
 	}
@@ -100,7 +93,7 @@ func (w *writer) writeTransaction(ctx context.Context) error {
 	t := &transaction{id: w.ledger.transaction(), due: map[int]time.Time{}}
 	tx, err := w.conn.Begin(ctx)
 	if err == nil {
-		if _, err = tx.Exec(ctx, "insert into chaos.transactions (id) values ($1)", t.id); err == nil {
+		if _, err = tx.Exec(ctx, "insert into transactions (id) values ($1)", t.id); err == nil {
 			err = w.fill(ctx, tx, t)
 		}
 		if err == nil && w.random.IntN(10) == 0 {
@@ -138,7 +131,7 @@ func (w *writer) resolveCommit(ctx context.Context, t *transaction, err error) e
 				continue
 			}
 			tag, err := w.conn.Exec(ctx,
-				"insert into chaos.transactions (id, tombstone) values ($1, true) on conflict do nothing", t.id)
+				"insert into transactions (id, tombstone) values ($1, true) on conflict do nothing", t.id)
 			if err == nil {
 				committed = tag.RowsAffected() == 0
 				break
@@ -201,11 +194,11 @@ func (w *writer) insert(ctx context.Context, tx pgx.Tx, t *transaction, n int) e
 	if n < 50 && w.random.IntN(10) > 0 {
 		return w.insertOrdered(ctx, tx, t, n)
 	}
-	first := w.ledger.reserve(n)
+	first := w.ledger.reserve(w.outbox, n)
 	for i := range n {
 		t.numbers = append(t.numbers, first+i)
 	}
-	_, err := tx.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, bulk)
+	_, err := tx.Exec(ctx, `insert into events (aggregate_type, aggregate_id, event_type, payload, bulk)
 		select 'chaos', n::text, 'chaos.batch', json_build_object('number', n, 'filler', repeat('x', $3)), $4
 		from generate_series($1::bigint, $2::bigint) n`, first, first+n-1, w.size(n), w.random.IntN(2) == 0)
 	return err
@@ -213,12 +206,12 @@ func (w *writer) insert(ctx context.Context, tx pgx.Tx, t *transaction, n int) e
 
 // enqueue inserts one event with the SQL function enqueue. The event is due after the delay.
 func (w *writer) enqueue(ctx context.Context, tx pgx.Tx, t *transaction, delay time.Duration) error {
-	number := w.ledger.reserve(1)
+	number := w.ledger.reserve(w.outbox, 1)
 	t.numbers = append(t.numbers, number)
 	if delay > 0 {
 		t.due[number] = time.Now().Add(delay)
 	}
-	_, err := tx.Exec(ctx, `select outbox.enqueue('chaos', $1::bigint::text, 'chaos.single',
+	_, err := tx.Exec(ctx, `select enqueue('chaos', $1::bigint::text, 'chaos.single',
 		json_build_object('number', $1::bigint, 'filler', repeat('x', $2)),
 		available_at => case when $3::float8 > 0 then clock_timestamp() + make_interval(secs => $3) end, bulk => $4)`,
 		number, w.size(1), delay.Seconds(), w.random.IntN(10) == 0)

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+// outbox is an outbox with its own vhost, writers and consumers.
+type outbox struct {
+	name   string // also that of the vhost
+	schema string // also contains the tables of the writers and consumers
+	server int    // index in harness.databases
+	quorum bool
+
+	databaseURL, amqpURL string // without proxies; the search_path is the schema
+}
+
+// createOutboxes creates the outboxes, on each PostgreSQL server in turn. The servers have the same names of schemas, as shards do.
+func (w *harness) createOutboxes(ctx context.Context, program string) error {
+	for i := range w.o.outboxes {
+		o := &outbox{name: "outbox", schema: "outbox", server: i % len(w.databases), quorum: w.o.quorum}
+		if w.o.outboxes > 1 {
+			o.name, o.schema = fmt.Sprint("tenant-", i+1), fmt.Sprint("outbox_", i/len(w.databases)+1)
+		}
+		databaseURL := w.databases[o.server].DatabaseURL
+		o.databaseURL, o.amqpURL = databaseURL+"&search_path="+o.schema, w.servers.AMQPURL+o.name
+		migrate := exec.CommandContext(ctx, program, "migrate", "--schema", o.schema)
+		migrate.Env = []string{"DATABASE_URL=" + databaseURL}
+		if out, err := migrate.CombinedOutput(); err != nil {
+			return fmt.Errorf("outbox-relay migrate: %w\n%s", err, out)
+		}
+		statements := sql.GrantStatements(o.schema) + schema + orderedSchema
+		if i < len(w.databases) {
+			statements += "create role " + relayRole + " login in role outbox_relay"
+		}
+		if err := o.withConn(ctx, func(conn *pgx.Conn) error { return execute(ctx, conn, statements) }); err != nil {
+			return fmt.Errorf("creating the application's tables: %w", err)
+		}
+		if err := o.createVhost(ctx, w.servers); err != nil {
+			return fmt.Errorf("creating the vhost %s: %w", o.name, err)
+		}
+		w.outboxes = append(w.outboxes, o)
+	}
+	return nil
+}
+
+func (o *outbox) createVhost(ctx context.Context, broker *stack.Stack) error {
+	if _, err := broker.Rabbitmqctl(ctx, "add_vhost", o.name); err != nil {
+		return err
+	}
+	if _, err := broker.Rabbitmqctl(ctx, "set_permissions", "-p", o.name, "guest", ".*", ".*", ".*"); err != nil {
+		return err
+	}
+	return o.declareQueues()
+}
+
+// withConn calls use with a new connection to the outbox's database.
+func (o *outbox) withConn(ctx context.Context, use func(*pgx.Conn) error) error {
+	conn, err := pgx.Connect(ctx, o.databaseURL)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(conn), conn.Close(context.WithoutCancel(ctx)))
+}
