@@ -89,7 +89,7 @@ func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, 
 	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
 	o.dispatcher = dispatch.New(options, table, pub, notifications)
 	o.setup = newSetupCheck(sc, m.schema, m.db, c.Logger)
-	o.jobs = append(o.setup.jobs(o.dispatcher.IdleGates()), o.routingJob())
+	o.jobs = append(o.setup.jobs(c.checkInterval(), o.dispatcher.IdleGates()), o.routingJob())
 	o.registerGauges(&r.gaugeReads)
 	return o, nil
 }
@@ -130,7 +130,7 @@ func (o *outbox) run(ctx context.Context) error {
 
 // versionJob returns the job that calls stop when a migration has made the schema too new for this relay.
 func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
-	job := periodic.Every(setupCheckInterval, func(ctx context.Context) {
+	job := periodic.Every(o.config.checkInterval(), func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
 		err := o.scanner.Use(ctx, func(conn *pgx.Conn) error {

@@ -68,7 +68,8 @@ func New(config Config) (*Relay, error) {
 // returns nil. While PostgreSQL or RabbitMQ is down, also at the start, Run logs this and waits.
 //
 // Run returns a *[sql.SchemaError] if the outbox is missing or has the wrong version, or about ten seconds after a migration has made it
-// too new for this build (some scans later if the relay is idle). With many outboxes it reports such an outbox instead, and goes on.
+// too new for this build (some scans later if the relay is idle). With many outboxes it reports such an outbox within
+// about a minute, and goes on.
 // It returns another error if the metrics can't be registered, or if Run was called before.
 func (r *Relay) Run(ctx context.Context) error {
 	if r.hasRun.Swap(true) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,15 @@ const (
 	// setupCheckTimeout is the timeout of one check.
 	setupCheckTimeout = 3 * time.Second
 )
+
+// checkInterval returns the time between two checks of an outbox. For each of many it is about a minute, and differs so that the checks
+// spread out.
+func (c *Config) checkInterval() time.Duration {
+	if c.hasManyOutboxes() {
+		return 45*time.Second + rand.N(30*time.Second)
+	}
+	return setupCheckInterval
+}
 
 // setupCheck checks every few seconds whether the database is set up as the relay needs it. It finds problems that stop or delay events
 // although no statement fails: row level security hides events, a trigger is disabled, or the notification queue fills up. It logs each
@@ -47,8 +57,8 @@ func newSetupCheck(sc *scanner.Scanner, schema string, db *database, log *slog.L
 }
 
 // jobs returns the jobs that run the checks, for the first time at once. While a problem blocks all events, check skips its gate.
-func (c *setupCheck) jobs(gates *dispatch.IdleGates) []periodic.Job {
-	setup, sequence := periodic.Every(setupCheckInterval, c.check), periodic.Every(setupCheckInterval, c.checkSequence)
+func (c *setupCheck) jobs(interval time.Duration, gates *dispatch.IdleGates) []periodic.Job {
+	setup, sequence := periodic.Every(interval, c.check), periodic.Every(interval, c.checkSequence)
 	setup.Delay, setup.Gate = 0, &gates.Setup
 	setup.HasWork = func() bool { return c.blockedReason.Load() != "" }
 	sequence.Delay, sequence.Gate = 0, &gates.Shared // a scan that sees the sequence change opens the gate

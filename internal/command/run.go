@@ -8,6 +8,7 @@ import (
 	"net"
 	"runtime/debug"
 	"sync"
+	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/relay"
 )
 
@@ -31,22 +33,27 @@ const (
 	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to five times its live size,
 	// which is too much when events are large.
 	memoryLimit = 96 << 20
+	// memoryPerOutbox raises this limit above about 200 outboxes, because the garbage collector would otherwise run all the time.
+	memoryPerOutbox = 500 << 10
 )
 
-// configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them.
-func configureGC(lookupEnv func(string) (string, bool)) {
+// configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them. It adapts the
+// limit to the number of outboxes until ctx is done.
+func configureGC(ctx context.Context, lookupEnv func(string) (string, bool), r *relay.Relay) {
 	if _, set := lookupEnv("GOGC"); !set {
 		debug.SetGCPercent(gcPercent)
 	}
 	if _, set := lookupEnv("GOMEMLIMIT"); !set {
-		debug.SetMemoryLimit(memoryLimit)
+		periodic.Run(ctx, periodic.Job{Run: func(context.Context) time.Duration {
+			debug.SetMemoryLimit(max(memoryLimit, int64(len(r.Outboxes()))*memoryPerOutbox))
+			return 5 * time.Second
+		}})
 	}
 }
 
 // Run relays events until ctx is done. If PostgreSQL or RabbitMQ is down when the relay starts, it waits. A schema that is missing or too
 // old is an error, unless it is one of many.
 func (c *RunCommand) Run(ctx context.Context, env *Env) error {
-	configureGC(env.LookupEnv)
 	log := env.Log
 	relayConfig, err := c.relayConfig()
 	if err != nil {
@@ -72,6 +79,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	defer goroutines.Wait()
 	serveCtx, stopServing := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopServing()
+	goroutines.Go(func() { configureGC(serveCtx, env.LookupEnv, r) })
 	if c.HTTPAddr != "" {
 		socket, err := (&net.ListenConfig{}).Listen(ctx, "tcp", c.HTTPAddr)
 		if err != nil {

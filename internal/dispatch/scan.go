@@ -35,7 +35,7 @@ func (r *Relay) scanJob() periodic.Job {
 		mayResume, err := r.table.Outbox.Scan(ctx)
 		if err != nil {
 			r.opts.Logger.Debug("full scan failed", "error", err)
-			return time.Since(began)
+			return min(10*time.Since(began), maxFullScanInterval)
 		}
 		signal(r.scanEnded)
 		if mayResume {
