@@ -23,7 +23,7 @@ type Properties struct {
 	ContentEncoding string    `json:"content_encoding,omitempty"` // such as "gzip"
 	Type            string    `json:"type,omitempty"`             // by default Event.EventType
 	AppID           string    `json:"app_id,omitempty"`           // by default "outbox-relay"
-	Timestamp       time.Time `json:"timestamp,omitzero"`         // sent in whole seconds; by default the beginning of the transaction
+	Timestamp       time.Time `json:"timestamp"`                  // sent in whole seconds; by default the beginning of the transaction
 }
 
 // maxExpiration is RabbitMQ's limit of ten years, in milliseconds.
@@ -45,7 +45,14 @@ func (p Properties) encode() (*string, error) {
 	case !p.Timestamp.IsZero() && (p.Timestamp.Year() < 1970 || p.Timestamp.Year() > 9999):
 		return nil, fmt.Errorf("Properties.Timestamp must be in the years 1970 to 9999, and is %s", p.Timestamp)
 	}
-	text, err := json.Marshal(p)
+	column := struct {
+		Properties
+		Timestamp *time.Time `json:"timestamp,omitempty"` // a pointer, because Go 1.23 ignores the option omitzero
+	}{Properties: p}
+	if !p.Timestamp.IsZero() {
+		column.Timestamp = &p.Timestamp
+	}
+	text, err := json.Marshal(column)
 	if err != nil {
 		return nil, fmt.Errorf("Properties can't be encoded as JSON: %w", err)
 	}
