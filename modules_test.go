@@ -33,9 +33,13 @@ func TestLibrariesRequireOnlyWhatTheyImport(t *testing.T) {
 	}
 }
 
-// Modules that import package relay ignore the replace lines of go.mod, so the required versions must be those of the release.
+// Modules that import package relay ignore the replace lines of go.mod, so the required versions must be those of the last release.
 func TestLibrariesHaveTheVersionOfTheRelease(t *testing.T) {
-	release := findInFile(t, "CHANGELOG.md", `\n## (\d\S+)`)[0]
+	release := "0.1.0" // until there is one
+	headings := findInFile(t, "CHANGELOG.md", `\n## (\S+)`)
+	if i := slices.IndexFunc(headings, func(heading string) bool { return heading != "Unreleased" }); i >= 0 {
+		release = headings[i]
+	}
 	if got := findInFile(t, "go.mod", modulePath+`/\w+ v(\S+)`); !slices.Equal(got, []string{release, release}) {
 		t.Errorf("go.mod requires inbox and outbox in the versions %q, want %s", got, release)
 	}
