@@ -27,6 +27,7 @@ type Database struct {
 	presence presence
 
 	lockTimeout      time.Duration // how long a statement waits for another session's lock
+	maxDescribed     int           // number of descriptions of statements that pgx caches for a connection
 	localSettingsSQL string        // a statement that applies the session's settings to the current transaction only
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
@@ -53,6 +54,7 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts Database
 		poolConfig.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
 		poolConfig.ConnConfig.DescriptionCacheCapacity *= sharedCacheFactor
 	}
+	d.maxDescribed = poolConfig.ConnConfig.DescriptionCacheCapacity
 	d.localSettingsSQL = localSettingsSQL(d.lockTimeout)
 	// Do not ping the server before each statement, because that would double the number of round trips.
 	poolConfig.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }

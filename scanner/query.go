@@ -48,18 +48,14 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	if err != nil {
 		return err
 	}
-	return s.Use(ctx, func(conn *pgx.Conn) error { return s.db.queryOn(ctx, conn, text, values, read) })
+	return s.withConn(ctx, func(conn *pgx.Conn) error { return s.db.queryOn(ctx, conn, text, values, read) })
 }
 
-// queryOn executes a statement on conn. Behind a pooler, it also applies sessionSettings, in the same transaction and the same round trip.
+// queryOn executes a statement on conn.
 func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
 	began := time.Now()
 	if d.behindPooler.Load() {
-		batch := &pgx.Batch{}
-		batch.Queue("set transaction_isolation = 'read committed'") // must be the first statement; set_config can't set this
-		batch.Queue(d.localSettingsSQL)
-		batch.Queue(text, values...).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
-		err = conn.SendBatch(ctx, batch).Close()
+		err = d.queryBehindPooler(ctx, conn, text, values, read)
 	} else {
 		var rows pgx.Rows
 		if rows, err = conn.Query(ctx, text, values...); err == nil {

@@ -94,6 +94,16 @@ func (s *sharing) use(ctx context.Context, pool *pgxpool.Pool, use func(*pgx.Con
 // Use calls use with a connection, and returns its error. If the relay has many outboxes, Use first waits until this one may have another
 // connection. So use must not call methods of the Scanner.
 func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
+	return s.withConn(ctx, func(conn *pgx.Conn) error {
+		if err := s.db.checkTableLocks(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, "events"}.Sanitize()); err != nil {
+			return err
+		}
+		return use(conn)
+	})
+}
+
+// withConn is Use without the check for a locked table.
+func (s *Scanner) withConn(ctx context.Context, use func(*pgx.Conn) error) error {
 	shared := s.db.sharing
 	if shared == nil {
 		return s.db.Use(ctx, use)

@@ -1,0 +1,41 @@
+package scanner
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+)
+
+//test:slow needs PgBouncer
+func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
+	t.Parallel()
+	db := newTable(t)
+	locker := db.connect()
+	pooler, err := stack.StartPgbouncer(t.Context(), db.url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pooler.Close() })
+	db.url = pooler.URL
+	s := db.scannerWith(DatabaseOptions{ManyOutboxes: true}, defaults())
+	const known, unknown = "select 1 from outbox.events", "select 2 from outbox.events"
+	if _, err := exec(t.Context(), s.queryOnce, known, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := locker.Exec(t.Context(), "begin; lock outbox.events"); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*statementTimeout)
+	defer cancel()
+	for i, text := range []string{known, known, unknown} {
+		if _, err := exec(ctx, s.queryOnce, text, nil); !isLockTimeout(err) {
+			t.Errorf("statement %d returns %v", i, err)
+		}
+	}
+	if err := s.Use(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, known).Scan(nil) }); !isLockTimeout(err) {
+		t.Errorf("Use returns %v", err)
+	}
+}
