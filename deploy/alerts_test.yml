@@ -191,3 +191,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: r, outbox: not_migrated}
             exp_annotations: {summary: "not_migrated: r could not relay its events for two minutes"}
+
+  - name: one of many outboxes has not tried RabbitMQ, because its database has never answered
+    interval: 1m
+    input_series:
+      - {series: 'outbox_broker_connected{instance="r", outbox="no_database"}', values: '0x10'}
+      - {series: 'outbox_broker_connected{instance="r", outbox="no_broker"}', values: '0x10'}
+      - {series: 'outbox_oldest_pending_age_seconds{instance="r", outbox="no_broker"}', values: '0x10'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: OutboxBrokerAway
+        exp_alerts:
+          - exp_labels: {severity: page, instance: r, outbox: no_broker}
+            exp_annotations: {summary: "no_broker: r has had no connection to RabbitMQ for two minutes"}
+      - eval_time: 5m
+        alertname: OutboxDatabaseAway
+        exp_alerts:
+          - exp_labels: {severity: page, instance: r, outbox: no_database}
+            exp_annotations: {summary: "no_database: r could not read the outbox for two minutes"}
