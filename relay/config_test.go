@@ -1,4 +1,4 @@
-package relay
+package relay_test
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/relay"
 )
 
 func TestDefaultsAreThoseOfTheCommand(t *testing.T) {
@@ -22,8 +23,8 @@ func TestDefaultsAreThoseOfTheCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var c, other Config
-	c.setDefaults()
+	var c, other relay.Config
+	relay.SetDefaults(&c)
 	for field, value := range reflect.ValueOf(c).Fields() {
 		flag := reflect.ValueOf(settings).FieldByName(field.Name)
 		isRequired := field.Name == "Database" || field.Name == "AMQPURLs"
@@ -31,20 +32,20 @@ func TestDefaultsAreThoseOfTheCommand(t *testing.T) {
 			t.Errorf("%s is %v, but its flag %v", field.Name, value, flag)
 		}
 	}
-	if other.setDefaults(); c.Instance == other.Instance {
+	if relay.SetDefaults(&other); c.Instance == other.Instance {
 		t.Errorf("two relays have the name %s", c.Instance)
 	}
 }
 
 func TestErrorNamesEachWrongField(t *testing.T) {
 	long := strings.Repeat("x", 256)
-	wrong := Config{
+	wrong := relay.Config{
 		Database: &pgxpool.Config{}, Listen: &pgxpool.Config{}, Schema: long, AMQPURLs: []string{"amqp://user:12/secret@host"},
 		Exchange: long, ExchangeType: "round", RoutingKey: "{{.Typo}}", DelayedExchanges: []string{""}, Unroutable: "drop",
 		ScanInterval: 5, BatchSize: -1, Lease: 1, MaxAttempts: -1, BackoffBase: 2, BackoffMax: 1, ConfirmTimeout: 30,
 		Retention: -time.Hour, Grace: -time.Hour, Instance: "Zürich",
 	}
-	_, err := New(wrong)
+	_, err := relay.New(wrong)
 	if err == nil || strings.Contains(err.Error(), "secret") {
 		t.Fatal(err)
 	}
@@ -53,7 +54,7 @@ func TestErrorNamesEachWrongField(t *testing.T) {
 			t.Errorf("%s is missing in\n%v", field.Name, err)
 		}
 	}
-	if _, err := New(Config{}); strings.Count(fmt.Sprint(err), "is required") != 2 {
+	if _, err := relay.New(relay.Config{}); strings.Count(fmt.Sprint(err), "is required") != 2 {
 		t.Errorf("without Database and AMQPURLs: %v", err)
 	}
 }

@@ -1,0 +1,4 @@
+package relay
+
+// SetDefaults is for a test that imports internal/config, which imports this package.
+var SetDefaults = (*Config).setDefaults
