@@ -20,9 +20,8 @@ type Choice struct {
 // AfterApply looks up the outbox in the settings. It does not check whether its schema exists.
 func (c *Choice) AfterApply(l *Loader) error {
 	d := l.database
-	inheritsSchema := func(e *entryLoader) bool { return e.origins["schema"] == "" }
-	if len(l.entries) > 0 && l.originOf("schema") == onCommandLine && !slices.ContainsFunc(l.entries, inheritsSchema) {
-		l.AddProblem("schema", d.Schema, "has no effect, because each entry of outboxes has its own schema; use --outbox NAME")
+	if c.Outbox == nil {
+		l.checkFlagsApply(l.entries)
 	}
 	if c.Outbox == nil || l.Err() != nil {
 		return nil
@@ -37,6 +36,9 @@ func (c *Choice) AfterApply(l *Loader) error {
 	if i < 0 {
 		l.AddProblem("outbox", name, describeNames(entries))
 		return nil
+	}
+	if len(l.entries) > 0 {
+		l.checkFlagsApply(l.entries[i : i+1])
 	}
 	e := &entries[i]
 	if !hasSchema {
@@ -53,6 +55,25 @@ func (c *Choice) AfterApply(l *Loader) error {
 		*d = Database{DatabaseURL: e.Database.URL, DatabaseURLFile: e.Database.File, Schema: schema}
 	}
 	return nil
+}
+
+// checkFlagsApply adds a problem if the command line names a schema or a database that none of the entries uses. Otherwise the command would
+// work on another outbox than the user expects.
+func (l *Loader) checkFlagsApply(entries []*entryLoader) {
+	if len(entries) == 0 {
+		return
+	}
+	d := l.database
+	if l.originOf("schema") == onCommandLine && !slices.ContainsFunc(entries, func(e *entryLoader) bool { return e.origins["schema"] == "" }) {
+		l.AddProblem("schema", d.Schema, "has no effect, because the list of outboxes sets the schema; leave it out, and use --outbox NAME")
+	}
+	flag, value := "database-url", d.DatabaseURL
+	if d.DatabaseURLFile != "" {
+		flag, value = "database-url-file", d.DatabaseURLFile
+	}
+	if l.originOf(flag) == onCommandLine && !slices.ContainsFunc(entries, func(e *entryLoader) bool { return e.InheritsDatabase }) {
+		l.AddProblem(flag, value, "has no effect, because the list of outboxes sets the database; leave out this flag or the config file")
+	}
 }
 
 // describeNames returns the reason for rejecting an unknown name, with the first few valid names.
