@@ -17,8 +17,8 @@ import (
 const handshakeTimeout = 10 * time.Second
 
 // maxReturns is the capacity of session.returns. If that channel were full, the AMQP client could drop a return (amqp091-go PR#349), and
-// the event would count as published. So the client's own goroutine empties it before each read from the socket, and it has room for all
-// messages that one read can complete: those in maxReadSize bytes and in a TLS record of 16 KiB.
+// the event would count as published. To prevent this, socket.Read empties the channel before each read. One read gives the client at
+// most maxReadSize bytes plus a buffered TLS record of 16 KiB, which is too little for this number of returned messages.
 const maxReturns = 128
 
 var errStopping = errors.New("the relay is stopping")
