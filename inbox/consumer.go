@@ -34,6 +34,7 @@ type Consumer struct {
 	opts      Options
 	processID uuid.UUID    // identifies this consumer's rows in the table inbox_attempts
 	abandoned atomic.Int64 // number of calls of Handle that have ignored their timeout, and are still running
+	isOrdered atomic.Bool  // whether this consumer is known to be in the table inbox_ordered
 
 	// The throttles are never reset, so that many short outages cause only one line a minute. The end of an outage is logged only if the
 	// outage was.

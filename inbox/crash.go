@@ -35,6 +35,9 @@ func (c *Consumer) attemptCountingCrashes(sessionCtx context.Context, m *Message
 		if sessionCtx.Err() != nil {
 			return 0, fmt.Errorf("%w: the session has ended", ErrUnavailable)
 		}
+		if err := c.recordOrdered(sessionCtx, m); err != nil {
+			return 0, err
+		}
 		if !m.Redelivered {
 			return c.attempt(sessionCtx, m, isRetry)
 		}
@@ -88,8 +91,25 @@ func (c *Consumer) beginAttempt(sessionCtx context.Context, m *Message, isAlone 
 	return nil
 }
 
+// recordOrdered adds the consumer to inbox_ordered if m is its first event with an ordering key. An error wraps errOutage.
+func (c *Consumer) recordOrdered(sessionCtx context.Context, m *Message) error {
+	if m.OrderingKey == "" || c.isOrdered.Load() {
+		return nil
+	}
+	ctx, cancel := c.withTimeout(sessionCtx)
+	defer cancel()
+	if err := c.call(ctx, nil, "record_ordered($1)", c.opts.Name); err != nil {
+		return fmt.Errorf("%w: %w", errOutage, err)
+	}
+	c.isOrdered.Store(true)
+	return nil
+}
+
 // initialPrefetch returns Options.Prefetch, or less if a process has crashed. A quorum queue counts each crash for all prefetched messages,
 // so with the full prefetch a few events that kill the process would push the good ones over the queue's delivery limit.
+//
+// Consumers in inbox_ordered always get the full prefetch. A quorum queue puts a message that comes back behind those that came back
+// earlier. So it keeps the order only if each session takes all of them.
 func (c *Consumer) initialPrefetch(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()

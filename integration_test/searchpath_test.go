@@ -83,6 +83,7 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 				"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
 				"select outbox.prune_inbox('billing')",
 				"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
+				"select outbox.record_ordered('billing')",
 				"select outbox.prefetch_after_crash('billing')",
 				"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
 			} {

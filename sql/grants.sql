@@ -51,10 +51,11 @@ grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.
 
 -- For consumers. They record in the inbox which events they have handled, and prune the inbox.
 grant usage on schema outbox to outbox_consumer;
+grant select, insert on outbox.inbox_ordered to outbox_consumer;
 grant select, insert, delete on outbox.inbox to outbox_consumer;
 grant select, insert, update, delete on outbox.inbox_sequences, outbox.inbox_failures, outbox.inbox_attempts to outbox_consumer;
 grant execute on function outbox.first_seen, outbox.is_latest, outbox.count_failure, outbox.forget_failures, outbox.prune_inbox,
-  outbox.begin_attempt, outbox.end_attempt, outbox.prefetch_after_crash to outbox_consumer;
+  outbox.begin_attempt, outbox.end_attempt, outbox.record_ordered, outbox.prefetch_after_crash to outbox_consumer;
 
 -- Optional. With pg_read_all_stats, the metric outbox_oldest_transaction_age_seconds includes the transactions of other roles, and `status`
 -- shows since when relays are connected. Since PostgreSQL 16, only a superuser or a role with ADMIN OPTION can grant it.

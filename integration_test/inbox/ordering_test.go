@@ -117,3 +117,31 @@ func TestOtherOrderingKeysGoOnWhileAnEventIsRetried(t *testing.T) {
 	stacktest.Await(t, dead, "the event that fails is given up")
 	env.await(2*events, inbox.Handled)
 }
+
+// A quorum queue puts a message that comes back behind those that came back earlier. So the order would break if the consumer took only
+// some of the redelivered messages after a crash, and then reconnected.
+func TestOrderHoldsAfterACrash(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	env.redeclare(amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1000, amqp.SingleActiveConsumerArg: true})
+	const events = 10
+	for position := range events {
+		env.publishOrdered("order/1", position)
+	}
+	o := env.options()
+	o.Prefetch = events
+	o.Handle = func(context.Context, pgx.Tx, *inbox.Message) error { return inbox.ErrUnavailable }
+	stop := env.consume(o)
+	env.awaitLine(fullPrefetchLine)
+	stop()
+	env.exec("select outbox.begin_attempt('billing', gen_random_uuid(), gen_random_uuid())") // as a crash leaves it
+	var hasFailed atomic.Bool
+	o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		if !hasFailed.Swap(true) {
+			return errors.New("no such account")
+		}
+		return env.effectInOrder(ctx, tx, m)
+	}
+	env.consume(o)
+	env.await(events, inbox.Handled)
+}

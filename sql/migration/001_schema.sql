@@ -862,8 +862,18 @@ as $$
   delete from {{.schema}}.inbox_attempts a where a.consumer = end_attempt.consumer and a.event_id = end_attempt.event_id
 $$;
 
--- Returns null unless an attempt of the last hour has not ended. Otherwise it returns the smallest prefetch that leaves room for one
--- message beside the failing events.
+create table {{.schema}}.inbox_ordered (consumer text not null primary key);
+comment on table {{.schema}}.inbox_ordered is 'consumers that have received an event with an ordering key, and so keep their prefetch after a crash';
+
+-- Records that the consumer receives events with ordering keys.
+create function {{.schema}}.record_ordered(consumer text) returns void
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  insert into {{.schema}}.inbox_ordered values (record_ordered.consumer) on conflict do nothing
+$$;
+
+-- Returns the smallest prefetch that leaves room for one message beside the failing events. Returns null if the consumer has to keep its
+-- usual prefetch, because all attempts of the last hour have ended, or because it receives events with ordering keys.
 create function {{.schema}}.prefetch_after_crash(consumer text) returns bigint
 language sql stable set search_path = pg_catalog, pg_temp
 as $$
@@ -871,6 +881,7 @@ as $$
   where f.consumer = prefetch_after_crash.consumer and f.failed_at > now() - interval '1 hour'
   having exists (select from {{.schema}}.inbox_attempts a
                  where a.consumer = prefetch_after_crash.consumer and a.began_at > now() - interval '1 hour')
+     and not exists (select from {{.schema}}.inbox_ordered o where o.consumer = prefetch_after_crash.consumer)
 $$;
 
 -- Deletes the counts of failed attempts and of crashes, after the event was handled or given up.
