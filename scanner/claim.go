@@ -197,7 +197,7 @@ func (s *Scanner) claim(ctx context.Context, id uuid.UUID, statement string, lim
 	if changed > 0 {
 		s.refused.recordAccepted(claiming)
 		if s.db.sharing != nil {
-			s.db.sharing.recordBusy()
+			s.db.sharing.pins.claimedAt.Store(new(time.Now()))
 		}
 	}
 	for i := range result.Events {

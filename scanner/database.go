@@ -25,6 +25,7 @@ type Database struct {
 	pool     *pgxpool.Pool
 	sharing  *sharing // nil unless the relay has many outboxes
 	presence presence
+	resets   atomic.Int64 // number of calls of resetPool
 
 	lockTimeout      time.Duration // how long a statement waits for another session's lock
 	maxDescribed     int           // number of descriptions of statements that pgx caches for a connection
@@ -50,9 +51,7 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts Database
 	poolConfig = poolConfig.Copy()
 	poolConfig.MaxConns = poolSize(poolConfig, runtime.NumCPU())
 	if opts.ManyOutboxes {
-		d.sharing, d.lockTimeout = newSharing(int(poolConfig.MaxConns)), sharedLockTimeout
-		poolConfig.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
-		poolConfig.ConnConfig.DescriptionCacheCapacity *= sharedCacheFactor
+		d.sharing, d.lockTimeout = newSharing(poolConfig), sharedLockTimeout
 	}
 	d.maxDescribed = poolConfig.ConnConfig.DescriptionCacheCapacity
 	d.localSettingsSQL = localSettingsSQL(d.lockTimeout)
@@ -88,8 +87,19 @@ func poolSize(config *pgxpool.Config, cpus int) int32 {
 // BehindPooler reports whether the connections so far have led through a pooler in transaction mode.
 func (d *Database) BehindPooler() bool { return d.behindPooler.Load() }
 
-// Close closes the connection pool.
-func (d *Database) Close() { ClosePool(d.pool) }
+// Close closes the connection pool. No statement may be running.
+func (d *Database) Close() {
+	if d.sharing != nil {
+		d.sharing.pins.releaseAll()
+	}
+	ClosePool(d.pool)
+}
+
+// resetPool makes later statements use new connections.
+func (d *Database) resetPool() {
+	d.pool.Reset()
+	d.resets.Add(1)
+}
 
 // closeTimeout is the time that ClosePool waits for the server to close its side of the connections.
 const closeTimeout = time.Second
@@ -111,9 +121,19 @@ func ClosePool(pool *pgxpool.Pool) {
 // Use calls use with a connection, and returns its error. For statements on the tables of an outbox call [Scanner.Use] instead.
 func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
 	if d.sharing != nil {
-		return d.sharing.use(ctx, d.pool, use)
+		return d.usePinned(ctx, &d.sharing.pins.conns[0], use)
 	}
-	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return use(conn.Conn()) })
+	return d.useAny(ctx, use)
+}
+
+// useAny calls use with any connection that is not pinned.
+func (d *Database) useAny(ctx context.Context, use func(*pgx.Conn) error) error {
+	conn, err := d.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	return use(conn.Conn())
 }
 
 // Notify sends a notification to the sessions that listen on channel.

@@ -66,10 +66,10 @@ func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, val
 	// primary.
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
 		d.presence.readOnlyAt.Store(new(time.Now()))
-		d.pool.Reset()
+		d.resetPool()
 	}
 	if conn.IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout*2/3) {
-		d.pool.Reset() // the other connections are probably lost, too, and each would make another statement fail
+		d.resetPool() // the other connections are probably lost, too, and each would make another statement fail
 	}
 	return err
 }

@@ -62,7 +62,9 @@ func New(db *Database, opts Options) (*Scanner, error) {
 	}
 	s := &Scanner{db: db, opts: opts, statements: statements, candidateLimit: newCandidateLimit(), busyKeys: make(chan string, 100), maxCounted: 50_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
-	s.usage.conns = make(semaphore, maxConnsOfOutbox)
+	if db.sharing != nil {
+		s.usage.conns, s.usage.pinned = make(semaphore, maxConnsOfOutbox), db.sharing.pins.connFor(opts.Schema)
+	}
 	s.setFrontier(frontier{})
 	return s, nil
 }

@@ -19,9 +19,8 @@ const (
 	sharedLockTimeout = 100 * time.Millisecond
 	// sharedCacheFactor enlarges pgx's caches of statements, by default to 4,096. An active outbox needs about ten entries.
 	sharedCacheFactor = 8
-	// A database is idle if no event was claimed for idleAfter. Then statements take turns on one connection. If one has waited for
-	// idleTurnTimeout, the database is no longer idle.
-	idleAfter, idleTurnTimeout = 20 * time.Second, 50 * time.Millisecond
+	// A connection that is not pinned is closed if it was not used for spareIdleTimeout.
+	spareIdleTimeout = 10 * time.Second
 	// After a failed attempt to connect, statements get the same error for reconnectInterval, so that each outbox does not try on its own.
 	reconnectInterval = 200 * time.Millisecond
 )
@@ -30,10 +29,9 @@ const (
 type sharing struct {
 	backlogConns semaphore // for all outboxes with a backlog: half of the pool
 	lockedConns  semaphore // for all outboxes whose tables are locked: a quarter of the pool
-	idleConn     semaphore // for all statements while the database is idle: one connection
+	pins         *pins     // for the other outboxes: up to half of the pool
 
-	busyAt        atomic.Pointer[time.Time] // when the database last needed more than one connection
-	failedConnect atomic.Pointer[failure]   // the last attempt to connect that failed; nil if there was none
+	failedConnect atomic.Pointer[failure] // the last attempt to connect that failed; nil if there was none
 }
 
 type failure struct {
@@ -44,6 +42,7 @@ type failure struct {
 // usage decides which part of a shared pool an outbox may use.
 type usage struct {
 	conns      semaphore
+	pinned     *pinnedConn
 	hasBacklog atomic.Bool // whether claims reach their limit
 	isLocked   atomic.Bool // whether a statement has found a table locked since the last successful claim
 }
@@ -51,44 +50,28 @@ type usage struct {
 // semaphore contains a value for each connection that is in use.
 type semaphore chan struct{}
 
-func newSharing(poolSize int) *sharing {
-	s := &sharing{backlogConns: make(semaphore, poolSize/2), lockedConns: make(semaphore, poolSize/4), idleConn: make(semaphore, 1)}
-	s.busyAt.Store(&time.Time{})
-	return s
+// newSharing changes config for a pool that many outboxes share, and returns its division.
+func newSharing(config *pgxpool.Config) *sharing {
+	config.MaxConnIdleTime, config.HealthCheckPeriod = spareIdleTimeout, spareIdleTimeout/2
+	config.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
+	config.ConnConfig.DescriptionCacheCapacity *= sharedCacheFactor
+	size := int(config.MaxConns)
+	return &sharing{backlogConns: make(semaphore, size/2), lockedConns: make(semaphore, size/4), pins: newPins(size/2, config.MaxConnLifetime)}
 }
 
-func (s *sharing) recordBusy() { s.busyAt.Store(new(time.Now())) }
-
-func (s *sharing) isIdle() bool { return time.Since(*s.busyAt.Load()) > idleAfter }
-
-// use calls use with a connection of pool. If the database is idle, it then closes the other connections.
-func (s *sharing) use(ctx context.Context, pool *pgxpool.Pool, use func(*pgx.Conn) error) error {
-	if f := s.failedConnect.Load(); f != nil && time.Since(f.at) < reconnectInterval && pool.Stat().IdleConns() == 0 {
-		return f.err
+// acquire takes a connection from the pool.
+func (d *Database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	if d.sharing == nil {
+		return d.pool.Acquire(ctx)
 	}
-	if s.isIdle() {
-		select {
-		case s.idleConn <- struct{}{}:
-			defer func() { <-s.idleConn }()
-		case <-time.After(idleTurnTimeout):
-			s.recordBusy()
-		}
+	if f := d.sharing.failedConnect.Load(); f != nil && time.Since(f.at) < reconnectInterval && d.pool.Stat().IdleConns() == 0 {
+		return nil, f.err
 	}
-	conn, err := pool.Acquire(ctx)
-	if err != nil {
-		if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-			s.failedConnect.Store(&failure{time.Now(), err})
-		}
-		return err
+	conn, err := d.pool.Acquire(ctx)
+	if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+		d.sharing.failedConnect.Store(&failure{time.Now(), err})
 	}
-	defer conn.Release()
-	if err = use(conn.Conn()); err == nil && s.isIdle() {
-		for _, other := range pool.AcquireAllIdle(ctx) {
-			_ = other.Conn().Close(ctx)
-			other.Release()
-		}
-	}
-	return err
+	return conn, err
 }
 
 // Use calls use with a connection, and returns its error. If the relay has many outboxes, Use first waits until this one may have another
@@ -109,10 +92,10 @@ func (s *Scanner) withConn(ctx context.Context, use func(*pgx.Conn) error) error
 		return s.db.Use(ctx, use)
 	}
 	limits, reason := []semaphore{s.usage.conns}, errNoFreeConn
-	isLocked := s.usage.isLocked.Load()
+	isLocked, hasBacklog := s.usage.isLocked.Load(), s.usage.hasBacklog.Load()
 	if isLocked {
 		limits, reason = append(limits, shared.lockedConns), errTableLocked
-	} else if s.usage.hasBacklog.Load() {
+	} else if hasBacklog {
 		limits = append(limits, shared.backlogConns)
 	}
 	for _, limit := range limits {
@@ -126,5 +109,8 @@ func (s *Scanner) withConn(ctx context.Context, use func(*pgx.Conn) error) error
 	if isLocked && !s.db.hasTimeForLock(ctx) {
 		return fmt.Errorf("%w: %w", errTableLocked, context.DeadlineExceeded)
 	}
-	return s.db.Use(ctx, use)
+	if isLocked || hasBacklog {
+		return s.db.useAny(ctx, use)
+	}
+	return s.db.usePinned(ctx, s.usage.pinned, use)
 }

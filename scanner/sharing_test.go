@@ -55,3 +55,26 @@ func TestLockedRowDoesNotWaitForLockedOutboxes(t *testing.T) {
 		t.Errorf("%d events were not marked, want only the locked one", unmarked)
 	}
 }
+
+func TestOutboxKeepsItsConnectionUnlessThatIsOccupiedOrLost(t *testing.T) {
+	t.Parallel()
+	s := newTable(t).scannerWith(DatabaseOptions{ManyOutboxes: true}, defaults())
+	sessionDuring := func(meanwhile func()) (pid uint32) {
+		if err := s.Use(t.Context(), func(conn *pgx.Conn) error { pid = conn.PgConn().PID(); meanwhile(); return nil }); err != nil {
+			t.Fatal(err)
+		}
+		return pid
+	}
+	session := func() uint32 { return sessionDuring(func() {}) }
+	var other uint32
+	pinned := sessionDuring(func() { other = session() })
+	s.usage.hasBacklog.Store(true)
+	withBacklog := session()
+	s.usage.hasBacklog.Store(false)
+	if later := session(); later != pinned || other == pinned || withBacklog == pinned {
+		t.Errorf("the sessions were %d at first, %d meanwhile, %d with a backlog, and %d later", pinned, other, withBacklog, later)
+	}
+	if s.db.resetPool(); session() == pinned {
+		t.Error("the connection is still used after a reset")
+	}
+}
