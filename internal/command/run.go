@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime/debug"
 	"sync"
-	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -17,38 +15,12 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/relay"
 )
 
 // RunCommand runs the relay.
 type RunCommand struct {
 	config.Settings
-}
-
-const (
-	// gcPercent is the value for GOGC. With Go's default of 100 the garbage collector would run all the time, because the live heap is only
-	// a few megabytes.
-	gcPercent = 400
-	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to five times its live size,
-	// which is too much when events are large.
-	memoryLimit = 96 << 20
-	// memoryPerOutbox raises this limit above about 200 outboxes, because the garbage collector would otherwise run all the time.
-	memoryPerOutbox = 500 << 10
-)
-
-// configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them. It adapts the
-// limit to the number of outboxes until ctx is done.
-func configureGC(ctx context.Context, lookupEnv func(string) (string, bool), r *relay.Relay) {
-	if _, set := lookupEnv("GOGC"); !set {
-		debug.SetGCPercent(gcPercent)
-	}
-	if _, set := lookupEnv("GOMEMLIMIT"); !set {
-		periodic.Run(ctx, periodic.Job{Run: func(context.Context) time.Duration {
-			debug.SetMemoryLimit(max(memoryLimit, int64(len(r.Outboxes()))*memoryPerOutbox))
-			return 5 * time.Second
-		}})
-	}
 }
 
 // Run relays events until ctx is done. If PostgreSQL or RabbitMQ is down when the relay starts, it waits. A schema that is missing or too
@@ -79,7 +51,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	defer goroutines.Wait()
 	serveCtx, stopServing := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopServing()
-	goroutines.Go(func() { configureGC(serveCtx, env.LookupEnv, r) })
+	goroutines.Go(func() { configureGC(serveCtx, env.LookupEnv) })
 	if c.HTTPAddr != "" {
 		socket, err := (&net.ListenConfig{}).Listen(ctx, "tcp", c.HTTPAddr)
 		if err != nil {

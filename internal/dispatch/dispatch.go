@@ -38,7 +38,7 @@ type dispatcher struct {
 
 func newDispatcher(r *Relay) *dispatcher {
 	return &dispatcher{
-		Relay: r, schedule: schedule{scanInterval: r.opts.ScanInterval, listener: r.listener}, confirmed: make(chan *batch, r.opts.MaxInFlight),
+		Relay: r, schedule: schedule{scanInterval: r.opts.ScanInterval, listener: r.listener}, confirmed: make(chan *batch),
 		nextClaimAt: map[scanner.Lane]time.Time{},
 	}
 }

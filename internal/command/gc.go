@@ -1,0 +1,51 @@
+package command
+
+import (
+	"context"
+	"runtime/debug"
+	"runtime/metrics"
+
+	"github.com/outbox-relay/outbox-relay/internal/periodic"
+)
+
+const (
+	// gcPercent is the value for GOGC. With Go's default of 100 the garbage collector would run all the time, because the live heap is only
+	// a few megabytes.
+	gcPercent = 400
+	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to five times its live size,
+	// which is too much when events are large.
+	memoryLimit = 96 << 20
+)
+
+// configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them. Until ctx is done,
+// it raises the limit whenever the relay needs more, as with hundreds of outboxes. Otherwise the collector would run all the time.
+func configureGC(ctx context.Context, lookupEnv func(string) (string, bool)) {
+	if _, set := lookupEnv("GOGC"); !set {
+		debug.SetGCPercent(gcPercent)
+	}
+	if _, set := lookupEnv("GOMEMLIMIT"); !set {
+		limit := debug.SetMemoryLimit(-1)
+		adjust := func(context.Context) {
+			if needed := max(memoryLimit, neededMemory()); needed != limit {
+				limit = needed
+				debug.SetMemoryLimit(limit)
+			}
+		}
+		adjust(ctx)
+		periodic.Run(ctx, periodic.EachSecond(adjust))
+	}
+}
+
+// neededMemory returns the bytes that the runtime uses, if garbage may take three quarters as much as the live objects.
+func neededMemory() int64 {
+	read := func(name string) int64 {
+		sample := []metrics.Sample{{Name: name + ":bytes"}}
+		metrics.Read(sample)
+		return int64(sample[0].Value.Uint64())
+	}
+	outsideHeap := read("/memory/classes/total")
+	for _, class := range []string{"objects", "unused", "free", "released"} {
+		outsideHeap -= read("/memory/classes/heap/" + class)
+	}
+	return outsideHeap + read("/gc/heap/live")*7/4
+}
