@@ -273,3 +273,11 @@ func (o *output) tail(n int) string {
 	}
 	return strings.Join(lines, "\n")
 }
+
+// mustRun runs a command that has to succeed.
+func (o *outbox) mustRun(args ...string) {
+	o.tb.Helper()
+	if code, said := o.run(args...); code != 0 {
+		o.tb.Fatalf("%s: exit code %d and %s", args, code, said)
+	}
+}

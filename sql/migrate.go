@@ -16,7 +16,7 @@ import (
 // newer than this build. Migrate calls progress, which may be nil, with a line of text before each migration and before it waits. Several
 // processes may call Migrate at the same time. In that case one of them migrates, and the others wait for it.
 //
-// If the schema is from a pre-release build, Migrate changes nothing, and returns a *SchemaError.
+// If the schema has another program's table events or schema_version, Migrate changes nothing, and returns an error.
 func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) (err error) {
 	if err := CheckSchemaName(schema); err != nil {
 		return fmt.Errorf("schema %q: %w", schema, err)
@@ -34,7 +34,7 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 		err = errors.Join(err, unlockErr)
 	}()
 	version, err := ReadVersion(ctx, conn, schema)
-	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.isPreRelease() {
+	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.foreign {
 		version = schemaErr.Version
 	} else if err != nil {
 		return err

@@ -62,18 +62,15 @@ func TestNewerSchemaStaysAsItIs(t *testing.T) {
 	}
 }
 
-// Pre-release builds had their own versions 1 to 7, which must not be taken for current or newer ones.
-func TestPreReleaseSchemaIsRecognized(t *testing.T) {
+// Migration tools such as tern have a table with this name.
+func TestSchemaVersionOfAnotherProgramIsRefused(t *testing.T) {
 	t.Parallel()
 	conn := open(t, stacktest.NewDatabase(t))
-	exec(t, conn, "create schema outbox; create table outbox.schema_version as select 0 as version")
-	for version := 1; version <= 7; version++ {
-		exec(t, conn, "update outbox.schema_version set version = $1", version)
-		_, readErr := sql.ReadVersion(t.Context(), conn, "outbox")
-		for _, err := range []error{readErr, sql.Migrate(t.Context(), conn, "outbox", nil)} {
-			if err == nil || !strings.Contains(err.Error(), "Drain it with the old binary") {
-				t.Errorf("version %d: %v", version, err)
-			}
+	exec(t, conn, "create schema outbox; create table outbox.schema_version as select 1 as version")
+	_, readErr := sql.ReadVersion(t.Context(), conn, "outbox")
+	for _, err := range []error{readErr, sql.Migrate(t.Context(), conn, "outbox", nil)} {
+		if err == nil || !strings.Contains(err.Error(), "belongs to another program") {
+			t.Error(err)
 		}
 	}
 }

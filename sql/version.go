@@ -11,25 +11,21 @@ import (
 type SchemaError struct {
 	Schema      string
 	Version     int32 // the existing version, or 0 if there is no outbox
-	OldestRelay int32 // the version that a build must know to use the schema; 0 if the schema names none
+	OldestRelay int32 // the version that a build must know to use the schema, or 0 if there is no outbox
 	Want        int32 // the version that this build knows
-}
 
-// isPreRelease reports whether the schema is from a build before the first release. These builds counted their own versions from 1 to 7,
-// and kept them in a table instead of a view.
-func (e *SchemaError) isPreRelease() bool { return e.Version > 0 && e.OldestRelay == 0 }
+	foreign bool // whether schema_version exists, but is not the view that the migrations create
+}
 
 // IsTooNew reports whether the schema needs a newer build.
 func (e *SchemaError) IsTooNew() bool { return e.OldestRelay > e.Want }
 
 func (e *SchemaError) Error() string {
 	switch {
+	case e.foreign:
+		return fmt.Sprintf("schema %q belongs to another program, because its schema_version is not a view: choose another --schema", e.Schema)
 	case e.Version == 0:
 		return fmt.Sprintf("schema %q has no outbox: run `outbox-relay migrate` (with the same --schema)", e.Schema)
-	case e.isPreRelease():
-		return fmt.Sprintf("schema %q is from a pre-release build, and can't be used or upgraded; nothing was changed. Drain it with the old "+
-			`binary, create a new schema, and copy the inbox (docs/install.md, "From a pre-release schema"). If the schema belongs to `+
-			"another program, choose another --schema", e.Schema)
 	case e.IsTooNew():
 		return fmt.Sprintf("schema %q has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
 			"upgrade outbox-relay", e.Schema, e.Version, e.OldestRelay, e.Want)
@@ -53,8 +49,8 @@ func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) 
 		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
 	case kind == nil:
 		return 0, &SchemaError{Schema: schema, Want: Version()}
-	case *kind != "v": // see isPreRelease
-		return 0, &SchemaError{Schema: schema, Version: 1, Want: Version()}
+	case *kind != "v":
+		return 0, &SchemaError{Schema: schema, Want: Version(), foreign: true}
 	}
 	return RereadVersion(ctx, db, schema)
 }
