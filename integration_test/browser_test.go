@@ -34,11 +34,7 @@ func openBrowser(tb testing.TB, host string) *browser {
 	tb.Helper()
 	path, err := exec.LookPath("chromium")
 	if err != nil {
-		const text = "there is no Chromium, which this test needs; to install it: scripts/install chromium"
-		if os.Getenv("CI") != "" || os.Getenv("OUTBOX_TEST_ALL") != "" {
-			tb.Fatal(text)
-		}
-		tb.Skip(text)
+		tb.Fatal("there is no Chromium, which this test needs; to install it: scripts/install chromium")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.UserDataDir(tb.TempDir()),
 		chromedp.StartTimeout(stacktest.Timeout))

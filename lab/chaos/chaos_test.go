@@ -10,9 +10,6 @@ import (
 func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
 
 func TestChaos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a minute and a half")
-	}
 	o := options{seed: 2456, duration: 55 * time.Second, relays: 4, outboxes: 3, out: t.Output(), verbose: true}
 	if err := run(t.Context(), o); err != nil {
 		t.Fatal(err)
