@@ -155,3 +155,24 @@ func (sb *sandbox) overlapTransactions(ctx context.Context) error {
 	}
 	return g.Wait()
 }
+
+// holdTransaction executes the statement in a transaction that stays open until end is called, which commits it.
+func (sb *sandbox) holdTransaction(ctx context.Context, level pgx.TxIsoLevel, statement string, args ...any) (end func() error, err error) {
+	conn, err := pgx.Connect(ctx, sb.databaseURL)
+	if err != nil {
+		return nil, err
+	}
+	closeConn := func() { _ = conn.Close(context.WithoutCancel(ctx)) }
+	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
+	if err == nil {
+		_, err = tx.Exec(ctx, statement, args...)
+	}
+	if err != nil {
+		closeConn()
+		return nil, err
+	}
+	return func() error {
+		defer closeConn()
+		return tx.Commit(ctx)
+	}, nil
+}

@@ -65,10 +65,9 @@ func (b *bench) measureDrainFloor(ctx context.Context, queue string, n int) (per
 
 // drainResult is the result of publishing a backlog.
 type drainResult struct {
-	rate       float64         // events per second, between the first and the last arrival
-	total      float64         // events per second, between the start of the process and the last arrival
-	first      time.Duration   // time from the start of the process to the first arrival
-	arrivals   []time.Duration // times of the arrivals, in ascending order
+	rate       float64       // events per second, between the first and the last arrival
+	total      float64       // events per second, between the start of the process and the last arrival
+	first      time.Duration // time from the start of the process to the first arrival
 	duplicates int64
 	servers    cpuTimes
 	cpu        time.Duration // CPU time of the relay, if it is a process of its own
@@ -84,13 +83,7 @@ func (d drainResult) String() string {
 // measureDrain measures in a new sandbox how a system publishes a backlog of n events.
 func (b *bench) measureDrain(ctx context.Context, c system, queue string, n int) (d drainResult, err error) {
 	err = b.withSandbox(ctx, queue, func(sb *sandbox) error {
-		if err := c.prepare(ctx, sb); err != nil {
-			return err
-		}
-		if err := c.fill(ctx, sb, 0, n); err != nil {
-			return err
-		}
-		d, err = sb.drain(ctx, c, n, n)
+		d, err = sb.fillAndDrain(ctx, c, n)
 		b.log("drain of %d, %s queue, %s: %s; CPU an event: relay %.1f, PostgreSQL %.1f, RabbitMQ %.1f, this program %.1f µs",
 			n, queue, c.name(), d, perEvent(d.cpu, n), perEvent(d.servers.postgres, n), perEvent(d.servers.rabbitmq, n), perEvent(d.servers.bench, n))
 		return err
@@ -98,12 +91,23 @@ func (b *bench) measureDrain(ctx context.Context, c system, queue string, n int)
 	return d, err
 }
 
-// drain starts the system and a consumer when there is already a backlog, and stops the system when n events have arrived.
-func (sb *sandbox) drain(ctx context.Context, c system, backlog, n int) (d drainResult, err error) {
+// fillAndDrain creates a backlog of n events, and measures how it is published.
+func (sb *sandbox) fillAndDrain(ctx context.Context, c system, n int) (drainResult, error) {
+	if err := c.prepare(ctx, sb); err != nil {
+		return drainResult{}, err
+	}
+	if err := c.fill(ctx, sb, 0, n); err != nil {
+		return drainResult{}, err
+	}
+	return sb.drain(ctx, c, n)
+}
+
+// drain starts the system and a consumer when there is a backlog of n events, and stops the system when they have arrived.
+func (sb *sandbox) drain(ctx context.Context, c system, n int) (d drainResult, err error) {
 	if err := sb.checkpoint(ctx); err != nil {
 		return d, err
 	}
-	consumer, err := sb.consume(backlog)
+	consumer, err := sb.consume(n)
 	if err != nil {
 		return d, err
 	}
@@ -125,10 +129,10 @@ func (sb *sandbox) drain(ctx context.Context, c system, backlog, n int) (d drain
 		return d, err
 	}
 	consumer.stop()
-	d.arrivals = consumer.arrivals()[:n]
-	d.rate = rate(d.arrivals)
-	d.total = float64(n) / (d.arrivals[n-1] - start).Seconds()
-	d.first = d.arrivals[0] - start
+	arrivals := consumer.arrivals()
+	d.rate = rate(arrivals)
+	d.total = float64(n) / (arrivals[n-1] - start).Seconds()
+	d.first = arrivals[0] - start
 	d.duplicates = consumer.duplicates.Load()
 	d.table, err = sb.describeTable(ctx)
 	return d, err
@@ -160,10 +164,6 @@ func (sb *sandbox) describeTable(ctx context.Context) (stats string, err error) 
 		from pg_stat_user_tables where schemaname = 'outbox' and relname = 'events'`).Scan(&stats)
 	return stats, err
 }
-
-// firstFifth and lastFifth return the rates for the first and the last fifth of the events.
-func (d drainResult) firstFifth() float64 { return rate(d.arrivals[:len(d.arrivals)/5]) }
-func (d drainResult) lastFifth() float64  { return rate(d.arrivals[len(d.arrivals)*4/5:]) }
 
 // arrivals returns the times at which events arrived, in ascending order.
 func (c *consumer) arrivals() []time.Duration {

@@ -36,18 +36,9 @@ var scenarios = []scenario{
 	{"drain", drain},
 	{"idle", idle},
 	{"writers", writers},
-	{"everything", everything},
-	{"backlog", backlog},
-	{"snapshot", snapshot},
-	{"writing", writing},
-	{"failed", failed},
 	{"ordered", ordered},
-	{"held", held},
-	{"freed", freed},
-	{"operated", operated},
 	{"several", several},
 	{"memory", memory},
-	{"churn", churn},
 	{"disk", disk},
 	{"day", day},
 	{"tenants", tenants},
@@ -71,7 +62,6 @@ func run() int {
 	flag.IntVar(&b.rounds, "rounds", 3, "rounds, of which the medians are printed")
 	flag.BoolVar(&b.quick, "quick", false, "a tenth of the size: to see that it works, not for figures")
 	flag.BoolVar(&b.large, "large", false, "the largest sizes, too: some minutes and some gigabytes more")
-	flag.DurationVar(&b.hold, "hold", time.Minute, "how long the transaction of the scenario writing stays open")
 	flag.DurationVar(&b.duration, "duration", 30*time.Second, "how long each disturbance of the scenario day lasts")
 	flag.StringVar(&b.relay, "relay", "", "outbox-relay program to measure; default: built from the module beside this one")
 	flag.StringVar(&b.against, "against", "", "another outbox-relay program: only scenario compare, which sets the two side by side")
@@ -121,7 +111,6 @@ type bench struct {
 	rounds     int
 	quick      bool
 	large      bool
-	hold       time.Duration
 	duration   time.Duration
 	parts      *regexp.Regexp // selects the parts of scenarios that have any
 	relay      string

@@ -25,7 +25,7 @@ func memory(ctx context.Context, b *bench) error {
 			if err := sb.fillLarge(ctx, n, 1<<20); err != nil {
 				return err
 			}
-			d, err := sb.drain(ctx, outbox{}, n, n)
+			d, err := sb.drain(ctx, outbox{}, n)
 			b.log("drain of %d events of 1 MiB: %s, %.0f MiB resident", n, d, d.memory)
 			if err != nil {
 				return err

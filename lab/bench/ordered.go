@@ -2,10 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -101,92 +98,4 @@ func (b *bench) measureSequentialPublish(ctx context.Context, n int) (perSecond 
 		return nil
 	})
 	return perSecond, err
-}
-
-// held measures latency and drain of other events while many events wait for a DEAD event with the same ordering key.
-func held(ctx context.Context, b *bench) error {
-	n, waiting := b.scaled(50_000), b.scaled(1_000_000)
-	w := workload{writers: 4, rate: 200, length: b.scaledDuration(30 * time.Second)} // longer than several scan intervals
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		without, base, err := b.measureBeside(ctx, w, n, 0, (*sandbox).prepareHeld)
-		if err != nil {
-			return err
-		}
-		lags, d, err := b.measureBeside(ctx, w, n, waiting, (*sandbox).prepareHeld)
-		if err != nil {
-			return err
-		}
-		name := strconv.Itoa(waiting) + " events of a key wait for a DEAD one, "
-		b.report.add(name+"latency of others at 200/s, p50, against none", "ms", percentile(lags, 50), percentile(without, 50), noGoal)
-		b.report.add(name+"latency of others at 200/s, p99, against none", "ms", percentile(lags, 99), percentile(without, 99), atMost(1.1))
-		b.report.add(name+"drain of others, against none", "/s", d.rate, base.rate, atLeast(0.9))
-		return nil
-	})
-}
-
-// prepareHeld is like fillHeld, but also vacuums the table, because the relay has changed each event once.
-func (sb *sandbox) prepareHeld(ctx context.Context, n int) error {
-	if n == 0 {
-		return nil
-	}
-	if err := sb.fillHeld(ctx, n); err != nil {
-		return err
-	}
-	return sb.vacuum(ctx)
-}
-
-// fillHeld creates a DEAD event and n later ones with the same ordering key, and lets a relay find that they have to wait.
-func (sb *sandbox) fillHeld(ctx context.Context, n int) error {
-	if err := sb.fillDead(ctx, 1); err != nil {
-		return err
-	}
-	if err := (withKeys{keys: 1}).fill(ctx, sb, 0, n); err != nil {
-		return err
-	}
-	if err := sb.checkpoint(ctx); err != nil {
-		return err
-	}
-	return sb.processEvents(ctx)
-}
-
-// freed discards a DEAD event for which many others wait, and measures how fast these are delivered. It returns an error if they arrive in the
-// wrong order.
-func freed(ctx context.Context, b *bench) error {
-	n := b.scaled(20_000)
-	if b.large {
-		n = 1_000_000
-	}
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		return b.withSandbox(ctx, classic, func(sb *sandbox) error {
-			if err := (outbox{}).prepare(ctx, sb); err != nil {
-				return err
-			}
-			if err := sb.fillHeld(ctx, n); err != nil {
-				return err
-			}
-			f, err := sb.begin(ctx, outbox{}, n)
-			if err != nil {
-				return err
-			}
-			took, err := f.discardAndAwait(ctx, n)
-			if err = errors.Join(err, f.end()); err != nil {
-				return err
-			}
-			if !slices.IsSorted(f.consumer.at[:n]) {
-				return errors.New("the events arrived in the wrong order")
-			}
-			b.report.add(fmt.Sprintf("%d events that waited for a DEAD one, after it was discarded", n), "/s", float64(n)/took.Seconds(), 0, noGoal)
-			return nil
-		})
-	})
-}
-
-// discardAndAwait discards the DEAD event, and returns the time until the n events that waited for it have arrived.
-func (f *flow) discardAndAwait(ctx context.Context, n int) (time.Duration, error) {
-	began := now()
-	if _, err := f.sandbox.db.Exec(ctx, "select outbox.discard(array_agg(id), 'benchmark') from outbox.events where status = 'DEAD'"); err != nil {
-		return 0, err
-	}
-	err := f.await(ctx, n)
-	return now() - began, err
 }

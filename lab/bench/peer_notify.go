@@ -25,10 +25,8 @@ func (notifyLoop) prepare(ctx context.Context, sb *sandbox) error {
 	return err
 }
 
-const insertNotifyLoop = "insert into events (event_type, payload) values ('order.created', $1)"
-
 func (notifyLoop) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
-	_, err := tx.Exec(ctx, insertNotifyLoop, payload)
+	_, err := tx.Exec(ctx, "insert into events (event_type, payload) values ('order.created', $1)", payload)
 	return err
 }
 

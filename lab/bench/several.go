@@ -51,11 +51,11 @@ func several(ctx context.Context, b *bench) error {
 				if err != nil {
 					return err
 				}
-				d, err := sb.fillAndDrain(ctx, relays{n: count}, n, n)
+				d, err := sb.fillAndDrain(ctx, relays{n: count}, n)
 				if err = errors.Join(err, locks.stop()); err != nil {
 					return err
 				}
-				b.log("waits for locks: %v", locks.seen)
+				b.log("drain of %d, %d relays: %s; waits for locks: %v", n, count, d, locks.seen)
 				if count == 1 {
 					one = d.rate
 					return nil
@@ -77,11 +77,11 @@ func several(ctx context.Context, b *bench) error {
 // reportWritersWithRelays compares the commits of writers beside four relays and beside one. If any relay slept, all writers would have to
 // notify it.
 func (b *bench) reportWritersWithRelays(ctx context.Context) error {
-	one, err := b.measureWithRelay(ctx, 16, relays{n: 1}, "", insertEvent)
+	one, err := b.measureWithRelay(ctx, 16, relays{n: 1})
 	if err != nil {
 		return err
 	}
-	four, err := b.measureWithRelay(ctx, 16, relays{n: 4}, "", insertEvent)
+	four, err := b.measureWithRelay(ctx, 16, relays{n: 4})
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func writers(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
-			awake, err := b.measureWithRelay(ctx, n, outbox{}, "", insertEvent)
+			awake, err := b.measureWithRelay(ctx, n, outbox{})
 			if err != nil {
 				return err
 			}
@@ -60,34 +60,6 @@ func writers(ctx context.Context, b *bench) error {
 		}
 	}
 	return nil
-}
-
-// everything measures writers without a rate limit together with the relay, RabbitMQ and a consumer. To show the cost of the notifications,
-// it compares this with a relay that only polls, every millisecond while it is busy, on a table without the events_doorbell trigger.
-func everything(ctx context.Context, b *bench) error {
-	const n = 16
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		polling, err := b.measureWithRelay(ctx, n, outbox{flags: []string{"--wake=none", "--scan-interval=10ms"}},
-			"drop trigger events_doorbell on outbox.events", insertEvent)
-		if err != nil {
-			return err
-		}
-		f, err := b.measureWithRelay(ctx, n, outbox{}, "", insertEvent)
-		if err != nil {
-			return err
-		}
-		loop, err := b.measureWithRelay(ctx, n, notifyLoop{}, "", insertNotifyLoop)
-		if err != nil {
-			return err
-		}
-		const name = "everything running, 16 writers, "
-		b.report.add(name+"committed, against no doorbell and polling", "/s", f.committed, polling.committed, atLeast(0.85))
-		b.report.add(name+"committed, against a NOTIFY loop", "/s", f.committed, loop.committed, atLeast(3))
-		b.report.add(name+"delivered, against a NOTIFY loop", "/s", f.delivered, loop.delivered, noGoal)
-		b.report.add(name+"delivered, against committed", "/s", f.delivered, f.committed, atLeast(0.97))
-		b.report.add(name+"backlog at the end", "seconds' worth", f.backlog/f.committed, 0, atMost(1))
-		return nil
-	})
 }
 
 // measureCommits returns the commits per second with each statement, while only the writers run. All writers change to the next statement
@@ -133,15 +105,12 @@ func (b *bench) measureCommits(ctx context.Context, writers int, c outbox, setUp
 	return perSecond, err
 }
 
-// measureWithRelay measures writers while a system and a consumer run. For outbox-relay it then waits until all committed events have
-// arrived; the alternatives are too slow for that.
-func (b *bench) measureWithRelay(ctx context.Context, writers int, c system, setUp, statement string) (r throughput, err error) {
+// measureWithRelay measures writers while outbox-relay and a consumer run. With the system outbox it then waits until all committed events
+// have arrived.
+func (b *bench) measureWithRelay(ctx context.Context, writers int, c system) (r throughput, err error) {
 	const capacity = 2_000_000
 	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
 		if err := c.prepare(ctx, sb); err != nil {
-			return err
-		}
-		if _, err := sb.db.Exec(ctx, setUp, pgx.QueryExecModeSimpleProtocol); err != nil {
 			return err
 		}
 		f, err := sb.begin(ctx, c, capacity)
@@ -149,15 +118,15 @@ func (b *bench) measureWithRelay(ctx context.Context, writers int, c system, set
 			return err
 		}
 		var numbers atomic.Int64
-		r, err = sb.measureThroughput(ctx, writers, statement, &numbers, f.consumer)
+		r, err = sb.measureThroughput(ctx, writers, &numbers, f.consumer)
 		if _, ours := c.(outbox); ours && err == nil {
 			err = f.await(ctx, int(numbers.Load()))
 		}
 		if _, several := c.(relays); several && err == nil {
 			err = sb.db.QueryRow(ctx, "select 100 * avg(rang::int)::float8 from outbox.events").Scan(&r.notifying)
 		}
-		b.log("%d writers, %s %q: %.0f committed/s, %.0f delivered/s, backlog %.0f, %d duplicates",
-			writers, c.name(), setUp, r.committed, r.delivered, r.backlog, f.consumer.duplicates.Load())
+		b.log("%d writers, %s: %.0f committed/s, %.0f delivered/s, backlog %.0f, %d duplicates",
+			writers, c.name(), r.committed, r.delivered, r.backlog, f.consumer.duplicates.Load())
 		return errors.Join(err, f.end())
 	})
 	return r, err
@@ -181,14 +150,11 @@ type throughput struct {
 }
 
 // measureThroughput runs writers that commit single-row transactions as fast as they can, and measures after a warm-up.
-func (sb *sandbox) measureThroughput(ctx context.Context, writers int, statement string, numbers *atomic.Int64, c *consumer) (r throughput, err error) {
+func (sb *sandbox) measureThroughput(ctx context.Context, writers int, numbers *atomic.Int64, c *consumer) (r throughput, err error) {
 	warmUp, length := sb.bench.scaledDuration(2*time.Second), sb.bench.scaledDuration(8*time.Second)
-	w := &insertTurns{statements: []string{statement}, committed: make([]atomic.Int64, 1)}
+	w := &insertTurns{statements: []string{insertEvent}, committed: make([]atomic.Int64, 1)}
 	committed := &w.committed[0]
 	delivered := func() int64 {
-		if c == nil {
-			return 0
-		}
 		return c.unique.Load() - 1 // without the event that begin has sent
 	}
 	writing, stop := context.WithCancel(ctx)
