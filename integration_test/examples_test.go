@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // The walk of examples/payments kills each process at each point; what it says is held against the tables.
@@ -61,7 +63,7 @@ func TestServiceInAModuleOfItsOwn(t *testing.T) {
 	o.relay()
 	consumer := exec.CommandContext(t.Context(), filepath.Join(dir, "consumer"))
 	consumer.Env = o.env()
-	var said output
+	var said stacktest.Buffer
 	consumer.Stdout, consumer.Stderr = &said, &said
 	if err := consumer.Start(); err != nil {
 		t.Fatal(err)

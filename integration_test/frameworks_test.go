@@ -128,7 +128,7 @@ func runProgram(t *testing.T, dir string, env []string, command string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), stacktest.Timeout)
 	defer cancel()
-	var stderr output
+	var stderr stacktest.Buffer
 	args := strings.Fields(command)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stderr = dir, env, &stderr
@@ -136,7 +136,7 @@ func runProgram(t *testing.T, dir string, env []string, command string) string {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", command, err, out, stderr.tail(60))
+		t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", command, err, out, tail(stderr.String(), 60))
 	}
 	return string(out)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/inbox"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // The ordering keys are distributed over the queues that docs/producers-and-consumers.md declares. Each queue has two consumers. The active
@@ -66,7 +67,7 @@ func (o *outbox) consumeInOrder(name string) (stop func()) {
 	o.tb.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var consumers sync.WaitGroup
-	var log output
+	var log stacktest.Buffer
 	for n := range 4 {
 		options := inbox.DefaultOptions()
 		options.Name, options.DeadLetterExchange = "billing", "billing.dead"

@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -28,8 +26,8 @@ const noScan = "--scan-interval=1h"
 type process struct {
 	tb       testing.TB
 	cmd      *exec.Cmd
-	log      output // what it wrote
-	pages    output // what its HTTP server answered
+	log      stacktest.Buffer // what it wrote
+	pages    stacktest.Buffer // what its HTTP server answered
 	httpAddr string
 	ended    chan struct{} // closed when it has ended and log is complete
 }
@@ -111,7 +109,7 @@ func (o *outbox) startLoggingTo(log *os.File, args ...string) *process {
 			o.tb.Error("the race detector found something in the relay")
 		}
 		if o.tb.Failed() {
-			o.tb.Logf("the relay with pid %d said at last:\n%s", p.cmd.Process.Pid, p.log.tail(60))
+			o.tb.Logf("the relay with pid %d said at last:\n%s", p.cmd.Process.Pid, tail(p.log.String(), 60))
 			all := filepath.Join(o.tb.ArtifactDir(), fmt.Sprintf("relay-%d.log", p.cmd.Process.Pid)) // kept by go test -artifacts
 			if err := os.WriteFile(all, []byte(p.log.String()), 0o600); err != nil {
 				o.tb.Error(err)
@@ -241,28 +239,10 @@ func (o *outbox) run(args ...string) (int, string) {
 	return code, p.log.String()
 }
 
-// output collects what a process writes.
-type output struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(p)
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.String()
-}
-
-// tail gives the last lines above debug level.
-func (o *output) tail(n int) string {
+// tail returns the last n lines of a log that are above debug level.
+func tail(log string, n int) string {
 	var lines []string
-	scan := bufio.NewScanner(strings.NewReader(o.String()))
+	scan := bufio.NewScanner(strings.NewReader(log))
 	for scan.Scan() {
 		if !strings.Contains(scan.Text(), `"level":"DEBUG"`) {
 			lines = append(lines, scan.Text())

@@ -69,25 +69,28 @@ func haveTheLeastPrivileges(t *testing.T, o *outbox) {
 	}
 }
 
+// inboxCalls call each function of the inbox. Some are called twice, because they then update a row.
+var inboxCalls = []string{
+	"select outbox.first_seen('billing', '0191e9a0-0000-7000-8000-000000000001')",
+	"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
+	"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
+	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
+	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
+	"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
+	"select outbox.prune_inbox('billing')",
+	"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
+	"select outbox.record_ordered('billing')",
+	"select outbox.prefetch_after_crash('billing')",
+	"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
+}
+
 func mayUseTheInboxAndNothingElse(t *testing.T, consumer string) {
 	conn, err := pgx.Connect(t.Context(), consumer)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close(context.Background()) }()
-	for _, allowed := range []string{
-		"select outbox.first_seen('billing', gen_random_uuid())",
-		"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
-		"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
-		"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
-		"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
-		"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
-		"select outbox.prune_inbox('billing')",
-		"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
-		"select outbox.record_ordered('billing')",
-		"select outbox.prefetch_after_crash('billing')",
-		"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
-	} {
+	for _, allowed := range inboxCalls {
 		if _, err := conn.Exec(t.Context(), allowed); err != nil {
 			t.Errorf("a consumer's %s: %v", allowed, err)
 		}

@@ -69,24 +69,13 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 			before := c.events()
 			relay := through.relay(noScan, "--lease=2s", "--confirm-timeout=1s").asleep(o)
 			conn := o.connect()
-			for _, call := range []string{
+			for _, call := range append([]string{
 				"insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('order', '1', 'order.placed', '{\"number\": 1}')",
 				"select outbox.enqueue('order', '1', 'order.placed', '{\"number\": 2}')",
 				"select outbox.enqueue('order', '1', 'order.placed', '{\"number\": 3}', available_at => '2000-01-01')",
 				"select outbox.enqueue('order', '1', 'nobody.wants', '{}')",
 				"select outbox.cancel(outbox.enqueue('order', '1', 'order.placed', '{}', available_at => 'infinity'))",
-				"select outbox.first_seen('billing', '0191e9a0-0000-7000-8000-000000000001')",
-				"select outbox.is_latest('billing', 'shop', 'order', '1', 1)",
-				"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
-				"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
-				"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
-				"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
-				"select outbox.prune_inbox('billing')",
-				"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
-				"select outbox.record_ordered('billing')",
-				"select outbox.prefetch_after_crash('billing')",
-				"select outbox.end_attempt('billing', '0191e9a0-0000-7000-8000-000000000002')",
-			} {
+			}, inboxCalls...) {
 				if _, err := conn.Exec(t.Context(), call); err != nil {
 					t.Errorf("%s: %v", call, err)
 				}

@@ -149,7 +149,7 @@ func (p *page) start(name string) (stop func()) {
 	text := strings.TrimSuffix(p.blocks[name], "\n")
 	last := strings.LastIndex(text, "\n") + 1
 	cmd := p.command(name, text[:last]+"exec "+text[last:])
-	var said output
+	var said stacktest.Buffer
 	cmd.Stdout, cmd.Stderr = &said, &said
 	if err := cmd.Start(); err != nil {
 		p.t.Fatal(err)

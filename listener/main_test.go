@@ -1,7 +1,6 @@
 package listener
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -24,7 +23,7 @@ type fixture struct {
 	*Subscription
 	tb     testing.TB
 	pool   *pgxpool.Pool
-	logs   lines
+	logs   stacktest.Buffer
 	notify atomic.Pointer[func(send func() error) error] // if not nil, is called when the listener wants to send a notification
 }
 
@@ -144,22 +143,4 @@ func drain(c <-chan struct{}) {
 	case <-c:
 	default:
 	}
-}
-
-// lines collects log lines.
-type lines struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *lines) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *lines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

@@ -105,7 +105,7 @@ func TestStuckQueueHidesNoGuiltyEvent(t *testing.T) {
 	t.Parallel()
 	b := startWithStuckQueue(t, amqp.QueueTypeClassic)
 	events := newEvents("fine", 10)
-	events[0].Type, events[1].Exchange = "stuck", ptr("nowhere")
+	events[0].Type, events[1].Exchange = "stuck", new("nowhere")
 	b.publishUntil(events, 1, "8 acked, 1 refused")
 }
 
@@ -156,7 +156,7 @@ func TestStuckQueueOfManyTypes(t *testing.T) {
 	events := newEvents("", 2*types)
 	for i := range types {
 		events[i].Type = fmt.Sprint("stuck.", i)
-		events[types+i].Type, events[types+i].RoutingKey = events[i].Type, ptr("fine")
+		events[types+i].Type, events[types+i].RoutingKey = events[i].Type, new("fine")
 	}
 	b.publishUntil(events, types, "50 acked")
 	b.wantLogged("lost the connection", 1)
@@ -179,7 +179,7 @@ func TestOnlyClaimedEventsAreSent(t *testing.T) {
 
 func withOwnKeys(events []event.Event) []event.Event {
 	for i := range events {
-		events[i].RoutingKey = ptr(events[i].Type + "." + events[i].ID.String())
+		events[i].RoutingKey = new(events[i].Type + "." + events[i].ID.String())
 	}
 	return events
 }
@@ -219,11 +219,11 @@ func TestTrickleOfDeniedEvents(t *testing.T) {
 		spoil  func(*event.Event)
 		losses int
 	}{
-		"mistyped exchange":      {func(e *event.Event) { e.Exchange = ptr("typo") }, 0},
-		"each a new wrong name":  {func(e *event.Event) { e.Exchange = ptr(e.ID.String()) }, 0},
-		"internal exchange":      {func(e *event.Event) { e.Exchange = ptr("amq.rabbitmq.trace") }, 0},
-		"deleted exchange":       {func(e *event.Event) { e.Exchange = ptr("deleted") }, 1},
-		"forbidden routing keys": {func(e *event.Event) { e.RoutingKey = ptr("b." + e.ID.String()) }, 1},
+		"mistyped exchange":      {func(e *event.Event) { e.Exchange = new("typo") }, 0},
+		"each a new wrong name":  {func(e *event.Event) { e.Exchange = new(e.ID.String()) }, 0},
+		"internal exchange":      {func(e *event.Event) { e.Exchange = new("amq.rabbitmq.trace") }, 0},
+		"deleted exchange":       {func(e *event.Event) { e.Exchange = new("deleted") }, 1},
+		"forbidden routing keys": {func(e *event.Event) { e.RoutingKey = new("b." + e.ID.String()) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -237,7 +237,7 @@ func TestTrickleOfDeniedEvents(t *testing.T) {
 				t.Fatal(err)
 			}
 			first := newEvents("a", 2)
-			first[0].Exchange = ptr("deleted")
+			first[0].Exchange = new("deleted")
 			b.want(b.publish(first[0]), "1 returned")
 			if err := ch.ExchangeDelete("deleted", false, false); err != nil {
 				t.Fatal(err)
@@ -266,8 +266,8 @@ func TestThousandsOfWrongExchanges(t *testing.T) {
 	const wrong = 5000
 	events := append(newEvents("wrong", wrong), newEvents("healthy", 100)...)
 	for i := range events {
-		if events[i].Exchange = ptr("amq.topic"); i < wrong {
-			events[i].Exchange = ptr(fmt.Sprint("wrong-", i))
+		if events[i].Exchange = new("amq.topic"); i < wrong {
+			events[i].Exchange = new(fmt.Sprint("wrong-", i))
 		}
 	}
 	outcomes := b.publish(events...)

@@ -53,11 +53,11 @@ func TestDelayedMessageIsNoFailure(t *testing.T) { // not parallel, because the 
 		e := newEvents("a", 1)[0]
 		e.Headers = []byte(test.headers)
 		b.want(b.publish(e), test.inOrdinary)
-		e.Exchange = ptr("later")
+		e.Exchange = new("later")
 		b.want(b.publish(e), test.inDelaying)
-		e.Exchange = ptr("not named")
+		e.Exchange = new("not named")
 		b.want(b.publish(e), "1 returned")
-		e.Exchange = ptr("") // the default exchange, which never delays
+		e.Exchange = new("") // the default exchange, which never delays
 		b.want(b.publish(e), "1 returned")
 	}
 }

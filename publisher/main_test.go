@@ -1,12 +1,10 @@
 package publisher
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -25,7 +23,7 @@ type fixture struct {
 	*Publisher
 	tb    testing.TB
 	vhost string
-	logs  *logs
+	logs  *stacktest.Buffer
 	stop  func() // ends Run, and waits for it
 }
 
@@ -52,7 +50,7 @@ func start(tb testing.TB, o Options) *fixture {
 // run is like start, but does not wait until the publisher is ready.
 func run(tb testing.TB, o Options) *fixture {
 	tb.Helper()
-	b := &fixture{tb: tb, logs: &logs{}}
+	b := &fixture{tb: tb, logs: &stacktest.Buffer{}}
 	o.Logger = slog.New(slog.NewTextHandler(b.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	p, err := New(o)
 	if err != nil {
@@ -174,24 +172,4 @@ func newEvents(kind string, n int) []event.Event {
 		}
 	}
 	return events
-}
-
-func ptr[T any](v T) *T { return &v }
-
-// logs collects log lines.
-type logs struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logs) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logs) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

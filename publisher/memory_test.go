@@ -40,7 +40,7 @@ func TestIdlePublisherNeedsLittleMemory(t *testing.T) { // not parallel, because
 
 func TestReturnsOfOneReadFitTheirChannel(t *testing.T) {
 	t.Parallel()
-	_, smallest, err := newMessageBuilder("", nil).build(&event.Event{RoutingKey: ptr("")}, 0)
+	_, smallest, err := newMessageBuilder("", nil).build(&event.Event{RoutingKey: new("")}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

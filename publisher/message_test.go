@@ -61,7 +61,7 @@ func TestOwnHeadersAreDocumentedStrings(t *testing.T) {
 		case string:
 			field.SetString("text")
 		case *string:
-			field.Set(reflect.ValueOf(ptr("text")))
+			field.Set(reflect.ValueOf(new("text")))
 		case int, int64:
 			field.SetInt(1)
 		}

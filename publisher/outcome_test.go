@@ -20,8 +20,8 @@ func TestAcked(t *testing.T) {
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	sent := newEvents("order.created", 3)
 	sent[0].Headers = []byte(`{"traceparent":"00-1","big":12345678901234567890,"n":7,"x-outbox-attempt":9}`)
-	sent[1].RoutingKey = ptr("other.key")
-	sent[2].Exchange, sent[2].RoutingKey = ptr(""), ptr("all")
+	sent[1].RoutingKey = new("other.key")
+	sent[2].Exchange, sent[2].RoutingKey = new(""), new("all")
 	sent[2].Redeliveries = 3
 	b.want(b.publish(sent...), "3 acked")
 
@@ -82,7 +82,7 @@ func TestOnlyOneQueue(t *testing.T) {
 	declareQueue(t, ch, "billing", "outbox", "#", nil)
 	declareQueue(t, ch, "shipping", "outbox", "#", nil)
 	e := newEvents("order.placed", 1)[0]
-	e.Headers, e.Queue, e.Redeliveries = []byte(`{"CC": ["shipping"], "BCC": ["shipping"], "tenant": "a"}`), ptr("billing"), 1
+	e.Headers, e.Queue, e.Redeliveries = []byte(`{"CC": ["shipping"], "BCC": ["shipping"], "tenant": "a"}`), new("billing"), 1
 	b.want(b.publish(e), "1 acked")
 	got, ok, err := ch.Get("billing", true)
 	if err != nil || !ok {
@@ -99,7 +99,7 @@ func TestOnlyOneQueue(t *testing.T) {
 		t.Errorf("the other queue got %d messages", n)
 	}
 
-	e.Queue = ptr("missing")
+	e.Queue = new("missing")
 	outcomes := b.publish(e)
 	b.want(outcomes, "1 returned")
 	if r := outcomes[0].Reason; r != `there is no queue "missing" (312 NO_ROUTE)` {

@@ -54,17 +54,17 @@ func TestOnlyTheGuiltyPays(t *testing.T) {
 		reason  string
 	}{
 		"missing exchange": {
-			func(e *event.Event) { e.Exchange = ptr("nowhere") }, event.ClosedChannel,
+			func(e *event.Event) { e.Exchange = new("nowhere") }, event.ClosedChannel,
 			`there is no such exchange: exchange "nowhere" in vhost "` + b.vhost + `" (404 NOT_FOUND`,
 		},
 		"internal exchange": {
-			func(e *event.Event) { e.Exchange = ptr("secret") }, event.ClosedChannel, `no permission to publish to exchange "secret"`,
+			func(e *event.Event) { e.Exchange = new("secret") }, event.ClosedChannel, `no permission to publish to exchange "secret"`,
 		},
 		"too large": {
 			func(e *event.Event) { e.Payload = make([]byte, maxPayload+1) }, event.Unsendable, "RabbitMQ accepts at most 536870912",
 		},
 		"over-long routing key": {
-			func(e *event.Event) { e.RoutingKey = ptr(strings.Repeat("é", 128)) }, event.Unsendable, "has 256 bytes",
+			func(e *event.Event) { e.RoutingKey = new(strings.Repeat("é", 128)) }, event.Unsendable, "has 256 bytes",
 		},
 		"headers over frame_max": {
 			func(e *event.Event) { e.Headers = []byte(`{"a":"` + strings.Repeat("x", 131072) + `"}`) }, event.Unsendable,
@@ -95,9 +95,9 @@ func TestManyMissingExchanges(t *testing.T) {
 	for i := range events {
 		switch i % 3 {
 		case 1:
-			events[i].Exchange = ptr("nowhere")
+			events[i].Exchange = new("nowhere")
 		case 2:
-			events[i].Exchange = ptr("never")
+			events[i].Exchange = new("never")
 		}
 	}
 	b.want(b.publishAll(events), "100 acked, 200 refused")
@@ -112,8 +112,8 @@ func TestImpossibleLeavesTheConnectionAlone(t *testing.T) {
 	accepted := proxy.Accepted()
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	events := newEvents("a", 6)
-	events[0].RoutingKey = ptr(strings.Repeat("é", 128))
-	events[1].RoutingKey = ptr(strings.Repeat("k", 255))
+	events[0].RoutingKey = new(strings.Repeat("é", 128))
+	events[1].RoutingKey = new(strings.Repeat("k", 255))
 	events[2].AggregateID = strings.Repeat("k", 256)
 	events[3].Headers = []byte(`{"` + strings.Repeat("k", 256) + `":1}`)
 	events[4].Headers = []byte(`[1]`)
@@ -143,7 +143,7 @@ func TestOddEvents(t *testing.T) {
 	for i := range events {
 		pick := func(n int) string { return texts[(i+n)%len(texts)] }
 		e := &events[i]
-		e.Type, e.AggregateType, e.AggregateID, e.ContentType, e.RoutingKey = pick(0), pick(1), pick(2), pick(3), ptr(pick(4))
+		e.Type, e.AggregateType, e.AggregateID, e.ContentType, e.RoutingKey = pick(0), pick(1), pick(2), pick(3), new(pick(4))
 		e.Headers, e.CreatedAt = []byte(headers[i%len(headers)]), times[i%len(times)]
 		e.Sequence, e.Attempt, e.Payload = -int64(i), -i, []byte(pick(5))
 	}

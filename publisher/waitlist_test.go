@@ -11,12 +11,13 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // simulation plays the table, the relay and the queues for a breaker, so that hours take no time. It needs synctest.
 type simulation struct {
 	*breaker
-	logs   logs
+	logs   stacktest.Buffer
 	isFull map[string]bool // by event type or aggregate type
 
 	bySecond map[int64][]*waitingRow
@@ -221,7 +222,7 @@ func TestQueueRecoversBesideThousandsOfItsType(t *testing.T) {
 		for i := range events {
 			e := &events[i]
 			e.AggregateType = fmt.Sprint("region", 1+i/long)
-			e.RoutingKey = ptr("a." + e.ID.String() + "." + e.AggregateType)
+			e.RoutingKey = new("a." + e.ID.String() + "." + e.AggregateType)
 		}
 		s.publish(events)
 		s.run(120)
@@ -237,7 +238,7 @@ func TestWrongExchangesAreTriedAtTheFullRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, events := newSimulation(nil), withOwnKeys(newEvents("a", 10*maxDenials))
 		for i := range events {
-			events[i].Exchange = ptr(fmt.Sprint(i))
+			events[i].Exchange = new(fmt.Sprint(i))
 		}
 		s.publish(events)
 		for second := 1; second <= 10; second++ {

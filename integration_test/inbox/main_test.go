@@ -1,7 +1,6 @@
 package inbox_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"maps"
@@ -36,7 +35,7 @@ type testEnv struct {
 	channel         *amqp.Channel
 	database, amqp  *stacktest.Proxy
 	queue, exchange string // exchange is the dead-letter exchange
-	logs            logs
+	logs            stacktest.Buffer
 	startedAt       time.Time
 
 	mu       sync.Mutex
@@ -238,22 +237,4 @@ func (env *testEnv) count(query string, args ...any) (n int) {
 		env.tb.Fatalf("%s: %v", query, err)
 	}
 	return n
-}
-
-// logs collects log lines.
-type logs struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logs) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logs) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

@@ -1,7 +1,6 @@
 package web_test
 
 import (
-	"bytes"
 	"html"
 	"io"
 	"log/slog"
@@ -11,7 +10,6 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -106,7 +104,7 @@ type browser struct {
 	code   int
 	header http.Header
 	text   string
-	log    lockedBuffer
+	log    stacktest.Buffer
 }
 
 // open serves the page with the given tokens and below the given path, as if a proxy did so, and opens the overview.
@@ -195,24 +193,6 @@ func (b *browser) want(code int, parts ...string) {
 			b.t.Errorf("%s does not contain %q: %s", b.url, part, b.main())
 		}
 	}
-}
-
-// lockedBuffer is a buffer for the log, into which several goroutines write.
-type lockedBuffer struct {
-	mutex  sync.Mutex
-	buffer bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(text []byte) (int, error) {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
-	return b.buffer.Write(text)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mutex.Lock()
-	defer b.mutex.Unlock()
-	return b.buffer.String()
 }
 
 // link returns the link in the page that the regular expression finds.
