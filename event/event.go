@@ -159,9 +159,8 @@ type Mark struct {
 	Verdict       Verdict       // saved in the event's timeline if the attempt has failed
 	Code          int           // RabbitMQ's reply code, or 0
 
-	ClaimedAt            time.Time // when the event was claimed, by this process's clock
-	Exchange, RoutingKey string    // where the event was sent
-	PollReason           string    // why the relay polled the table when it found the event, such as notify; saved in the wake column
+	ClaimedAt  time.Time // when the event was claimed, by this process's clock
+	PollReason string    // why the relay polled the table when it found the event, such as notify; saved in the wake column
 }
 
 // Attempt describes one attempt to publish an event, for traces.

@@ -33,7 +33,6 @@ func TestTLS(t *testing.T) {
 	ours, other := newAuthority(t), newAuthority(t)
 	for name, test := range map[string]struct {
 		server  *tls.Config
-		host    string
 		options func(*Options)
 		wrong   string // text that the error must contain; if empty, the publisher must connect
 	}{

@@ -17,6 +17,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // RedeliverCommand makes relays publish events again.
@@ -137,7 +138,7 @@ func (c *ChangeFlags) run(ctx context.Context, env *Env, op *operation) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	o, err := admin.New(conn, c.Schema)
 	if err != nil {
 		return err

@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
@@ -103,7 +102,7 @@ func printForOutbox(w io.Writer, outbox *string, write func(io.Writer) error) er
 	return err
 }
 
-// connect opens a connection for a command that works on one outbox. The caller closes it with closeConn.
+// connect opens a connection for a command that works on one outbox. The caller closes it with connection.Close.
 func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	if d.HasMany() {
 		return nil, errManyOutboxes
@@ -128,7 +127,7 @@ func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error)
 	}
 	_, err = sql.ReadVersion(ctx, conn, d.Schema)
 	if _, wrongSchema := errors.AsType[*sql.SchemaError](err); wrongSchema {
-		closeConn(ctx, conn)
+		connection.Close(ctx, conn)
 		return nil, err
 	}
 	return conn, nil
@@ -140,13 +139,6 @@ func explainMissingPrivilege(err error, remedy string) error {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
 	return err
-}
-
-// closeConn closes the connection even if ctx is done. It waits up to a second for the server.
-func closeConn(ctx context.Context, conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx)
 }
 
 // DescribeError returns the text of the error of a command. If the command has --outbox, so have the commands that the text suggests.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // EnqueueCommand adds one event to the outbox.
@@ -105,7 +106,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	id, err := c.enqueue(ctx, conn)
 	if err != nil {
 		return c.explainError(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // ListCommand lists events, or with --held the ordering keys whose events wait for a FAILED or a DEAD event.
@@ -46,7 +47,7 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	o, err := admin.New(conn, c.Schema)
 	if err != nil {
 		return err

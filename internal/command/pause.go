@@ -9,6 +9,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // PauseCommand pauses an event type or the whole outbox.
@@ -57,7 +58,7 @@ func (c *PauseFlags) run(ctx context.Context, env *Env,
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	o, err := admin.New(conn, c.Schema)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -40,7 +41,7 @@ func (c *PruneCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	if c.DryRun {
 		o, err := admin.New(conn, c.Schema)
 		if err != nil {

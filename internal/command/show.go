@@ -17,6 +17,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // ShowCommand prints everything about one event.
@@ -43,7 +44,7 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	o, err := admin.New(conn, c.Schema)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 )
 
@@ -50,7 +51,7 @@ func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	defer closeConn(ctx, conn)
+	defer connection.Close(ctx, conn)
 	st, err := readFullStatus(ctx, conn, c.Schema, orEmpty(c.Outbox))
 	if err != nil {
 		return err

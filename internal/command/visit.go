@@ -93,7 +93,7 @@ func visitEach[T any](ctx context.Context, s *server, targets []target, visit fu
 			var database config.Source // of conn
 			for r := range queue {
 				if conn != nil && (conn.IsClosed() || database != r.entry.Database) {
-					closeConn(ctx, conn)
+					connection.Close(ctx, conn)
 					conn = nil
 				}
 				if conn == nil {
@@ -105,7 +105,7 @@ func visitEach[T any](ctx context.Context, s *server, targets []target, visit fu
 				}
 			}
 			if conn != nil {
-				closeConn(ctx, conn)
+				connection.Close(ctx, conn)
 			}
 		})
 	}
@@ -152,7 +152,7 @@ func groupByServer(entries []config.Entry) (servers []*server, err error) {
 	return servers, nil
 }
 
-// connect opens a connection to a database of the server. The caller closes it with closeConn.
+// connect opens a connection to a database of the server. The caller closes it with connection.Close.
 func (s *server) connect(ctx context.Context, database config.Source) (*pgx.Conn, error) {
 	s.mu.Lock()
 	err := s.failures[database]

@@ -111,3 +111,10 @@ func ShortenError(err error) error {
 	}
 	return errors.New(strings.Join(lines, "; "))
 }
+
+// Close closes the connection, even if ctx is done. It waits up to a second for the server.
+func Close(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx)
+}

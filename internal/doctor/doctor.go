@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -134,7 +135,7 @@ func (c *checker) checkDatabase(ctx context.Context) {
 		}
 		c.runNextCheck(ctx)
 	}
-	closeConn(ctx, c.conn)
+	connection.Close(ctx, c.conn)
 }
 
 // runNextCheck removes the first of c.pendingChecks, and runs it with a timeout.
@@ -144,13 +145,6 @@ func (c *checker) runNextCheck(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	check(ctx)
-}
-
-// closeConn closes the connection, even if ctx is done. It waits up to a second for the server.
-func closeConn(ctx context.Context, conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx)
 }
 
 // query executes a statement and returns its rows, each as a struct with a field for each column.

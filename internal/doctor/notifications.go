@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // notificationTimeout is how long checkNotifications waits for its test notification. The relay's listener has the same timeout.
@@ -26,7 +28,7 @@ func (c *checker) checkNotifications(ctx context.Context) {
 		c.addError(check, err, remedy)
 		return
 	}
-	defer closeConn(ctx, listener)
+	defer connection.Close(ctx, listener)
 	channel := "outbox_relay_doctor_" + strings.ReplaceAll(uuid.NewString(), "-", "")
 	if _, err := listener.Exec(ctx, "listen "+channel); err != nil {
 		c.addError(check, fmt.Errorf("LISTEN: %w", err), remedy)

@@ -161,10 +161,7 @@ func read(m *amqp.Delivery) (d delivery, err error) {
 	if d.attempt, err = strconv.Atoi(attempt); err != nil {
 		return d, fmt.Errorf("its attempt: %w", err)
 	}
-	var body struct {
-		Number int
-		Filler string
-	}
+	var body struct{ Number int }
 	if err := json.Unmarshal(m.Body, &body); err != nil {
 		return d, err
 	}

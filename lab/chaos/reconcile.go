@@ -17,7 +17,7 @@ import (
 
 // totals are the results of a run.
 type totals struct {
-	committed, rolledBack, unknown int // events, by the state of their transaction
+	committed, rolledBack int // events, by the state of their transaction
 
 	delivered     int // messages received by consumers
 	relayRepeats  int // messages that a relay has published again
@@ -156,7 +156,6 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 		case isRolledBack:
 			s.rolledBack++
 		default:
-			s.unknown++
 			w.addFinding("it is not known whether number %d was committed", n)
 		}
 		switch {

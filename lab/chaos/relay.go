@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // relay is a process of `outbox-relay run`. A goroutine waits for its end.
@@ -35,7 +37,7 @@ func startRelay(program, dir, name, httpAddr string, settings []string, died fun
 	defer func() { _ = log.Close() }() // the child process has its own copy
 	r.cmd.Stdout, r.cmd.Stderr = log, log
 	r.cmd.Env = append([]string{"OUTBOX_HTTP_ADDR=" + httpAddr}, settings...)
-	r.cmd.SysProcAttr = processAttributes()
+	r.cmd.SysProcAttr = child.Attributes()
 
 	started := make(chan error)
 	go func() {

@@ -65,7 +65,7 @@ func (s *screen) Write(p []byte) (int, error) {
 }
 
 // as creates a role for the test, and returns the URL of the database with this role.
-func as(t *testing.T, databaseURL, processAttributes string) string {
+func as(t *testing.T, databaseURL, attributes string) string {
 	t.Helper()
 	u, err := url.Parse(databaseURL)
 	if err != nil {
@@ -82,7 +82,7 @@ func as(t *testing.T, databaseURL, processAttributes string) string {
 			t.Error(err)
 		}
 	}
-	execute("create role " + name + " login password '" + name + "' " + processAttributes)
+	execute("create role " + name + " login password '" + name + "' " + attributes)
 	t.Cleanup(func() { execute("drop role " + name) })
 	u.User = url.UserPassword(name, name)
 	return u.String()

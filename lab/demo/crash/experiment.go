@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outbox-relay/outbox-relay/lab/demo/child"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 

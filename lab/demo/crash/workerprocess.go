@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/outbox-relay/outbox-relay/lab/demo/child"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // workerProcess is a worker as its parent process sees it. A goroutine reads the replies.

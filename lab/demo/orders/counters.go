@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/lab/demo/child"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // counters contains the metrics that the demo shows, by name with labels.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
-	"github.com/outbox-relay/outbox-relay/lab/demo/child"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // Options are the options of Run.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/lab/demo/child"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // report prints the output of the demo. Only one goroutine may use it.

@@ -1,6 +1,6 @@
-// Package child starts, stops, freezes and kills the child processes of the demo. It does not know what the processes do.
+// Package child starts, stops, freezes and kills the child processes of the laboratory. It does not know what the processes do.
 //
-// The caller must stop or kill each process that it has started. If the demo itself is killed, Linux also kills the children
+// The caller must stop or kill each process that it has started. If the caller itself is killed, Linux also kills the children
 // (PR_SET_PDEATHSIG); on other systems they continue to run.
 package child
 
@@ -40,7 +40,7 @@ func Start(cmd *exec.Cmd, name, logfile string, died func(error)) (*Process, err
 		cmd.Stdout = log
 	}
 	cmd.Stderr = log
-	cmd.SysProcAttr = processAttributes()
+	cmd.SysProcAttr = Attributes()
 	p := &Process{name: name, cmd: cmd, logfile: logfile, done: make(chan struct{})}
 
 	started := make(chan error)
