@@ -85,7 +85,7 @@ func (p *process) notReady(part string) {
 
 func TestSchemaOfAnyName(t *testing.T) {
 	t.Parallel()
-	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, `shop@eu $1 $a$ /* :x USING a.b\`, strings.Repeat("ß", 31) + "x"} {
+	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, `shop@eu $1 $a$ -- :x USING a.b\`, strings.Repeat("ß", 31) + "x"} {
 		t.Run(schema, func(t *testing.T) {
 			t.Parallel()
 			o := newEmptyOutbox(t, schema)

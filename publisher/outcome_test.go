@@ -23,7 +23,8 @@ func TestAcked(t *testing.T) {
 	sent[1].RoutingKey = new("other.key")
 	sent[2].Exchange, sent[2].RoutingKey = new(""), new("all")
 	sent[2].Redeliveries = 3
-	b.want(b.publish(sent...), "3 acked")
+	b.want(b.publish(sent[:2]...), "2 acked")
+	b.want(b.publish(sent[2]), "1 acked") // apart, because the first event for another exchange may overtake the others
 
 	for i, key := range []string{"order.created", "other.key", "all"} {
 		got, ok, err := ch.Get("all", true)
