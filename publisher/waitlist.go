@@ -112,13 +112,13 @@ func (b *breaker) recordOutcomes(builder *messageBuilder, events []event.Event, 
 		if e.WaitedFor != "" || e.Nacked {
 			l := b.listOf(e, builder.destinationOf(e))
 			l.events, l.requestedAt = max(l.events-1, 0), time.Time{}
-			switch {
-			case o.Verdict == event.Nacked:
+			switch o.Verdict {
+			case event.Nacked:
 				if l.isAccepted = false; !l.isShared { // in a shared list, the other events may go to another queue
 					l.turns = 0
 					delete(accepted, l)
 				}
-			case o.Verdict == event.Acked, o.Verdict == event.Returned, o.Verdict == event.ClosedChannel:
+			case event.Acked, event.Returned, event.ClosedChannel:
 				accepted[l]++ // if the queue or the exchange was deleted, there is nothing to wait for either
 			}
 		}

@@ -297,9 +297,10 @@ func TestChartNamesTheImageOfThisCheckout(t *testing.T) {
 func TestChartWrongValuesAreRefused(t *testing.T) {
 	setUp(t)
 	for values, want := range map[string]string{
-		"replica: 2":                                "replica",
-		"replicas: two":                             "/replicas",
-		"config: {scan_interval: 5s}":               "scan_interval",
+		"replica: 2":                  "replica",
+		"replicas: two":               "/replicas",
+		"config: {scan_interval: 5s}": "scan_interval",
+
 		"config: {database-url: postgres://u:p@h/}": "database-url",
 		"config: {lease: [1m]}":                     "/config/lease",
 		"secrets: {database-url-file: db}":          "/secrets/database-url-file",

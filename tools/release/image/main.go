@@ -49,11 +49,11 @@ func run(program, licenseFile, architecture, version, commit, timestamp, archive
 		return fmt.Errorf("the timestamp must be a number: %w", err)
 	}
 	date := time.Unix(seconds, 0).UTC()
-	binary, err := os.ReadFile(program)
+	binary, err := os.ReadFile(program) //nolint:gosec // scripts/release names the file
 	if err != nil {
 		return err
 	}
-	licenses, err := os.ReadFile(licenseFile)
+	licenses, err := os.ReadFile(licenseFile) //nolint:gosec // scripts/release names the file
 	if err != nil {
 		return err
 	}
