@@ -14,8 +14,8 @@ import (
 const (
 	maxCircuits = 20_000 // limits the memory; a forgotten circuit only costs another probe
 	maxProbes   = 190    // at the same time; each needs a channel
-	probeShare  = 8      // a probeGroup may use one in so many of the free channels for one pattern of routing keys,
-	groupShare  = 2      // and one in so many for all its patterns
+	probeShare  = 8      // for one pattern of routing keys, a probeGroup may use an eighth of the free channels
+	groupShare  = 2      // for all its patterns together, a probeGroup may use half of the free channels
 	maxDenials  = 50     // in a second, for each probeGroup; each costs RabbitMQ a channel and a log entry
 
 	deniedTime = 250 * time.Millisecond // how long a denial also applies to other events

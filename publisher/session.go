@@ -18,7 +18,7 @@ const handshakeTimeout = 10 * time.Second
 
 // maxReturns is the capacity of session.returns. If that channel were full, the AMQP client could drop a return (amqp091-go PR#349), and
 // the event would count as published. To prevent this, socket.Read empties the channel before each read. One read gives the client at
-// most maxReadSize bytes plus a buffered TLS record of 16 KiB, which is too little for this number of returned messages.
+// most maxReadSize bytes plus a buffered TLS record of 16 KiB, and maxReturns returned messages are larger than that.
 const maxReturns = 128
 
 var errStopping = errors.New("the relay is stopping")
@@ -35,7 +35,7 @@ type session struct {
 	socket   *socket
 	frameMax int // maximum size of an AMQP frame in bytes, as negotiated with RabbitMQ
 
-	returns       chan amqp.Return // ch.returns, which is needed before ch is open
+	returns       chan amqp.Return // receives the messages that RabbitMQ returns on ch; created first, because each socket read empties it
 	probeChannels chan *channel    // open channels that no probe uses now
 
 	inFlight atomic.Int64   // number of events that were sent and have no outcome yet

@@ -43,7 +43,7 @@ type socket struct {
 	lastRead    atomic.Int64 // when Read last returned, as Unix time in nanoseconds
 
 	mu                sync.Mutex
-	stateChanged      sync.Cond     // signaled when one of the next four fields has changed
+	stateChanged      sync.Cond     // signaled when buffer, bufferIsUnlimited, closing or closeErr has changed
 	buffer            *bytes.Buffer // data that was written, but not sent to RabbitMQ yet; nil if there is none
 	bufferIsUnlimited bool          // whether the buffer may grow beyond writeBufferSize, so that Write never blocks
 	closing           bool          // whether Close was called

@@ -20,7 +20,7 @@ import (
 // database contains the connections that the outboxes of one database share.
 type database struct {
 	entries                  []*entry
-	poolConfig, listenConfig *pgxpool.Config // listenConfig is nil if there is no other way to connect
+	poolConfig, listenConfig *pgxpool.Config // listenConfig is nil if the listener uses poolConfig
 
 	pool           *scanner.Database
 	listener       *listener.Listener // nil with Config.PollOnly

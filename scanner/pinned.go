@@ -33,7 +33,7 @@ type pins struct {
 // pinnedConn is a connection that is kept out of the pool.
 type pinnedConn struct {
 	turn semaphore                     // of capacity 1; guards conn, acquiredAt and resets
-	slow atomic.Pointer[chan struct{}] // closed while the running statement is slow, and then replaced
+	slow atomic.Pointer[chan struct{}] // closed once a statement has run for slowStatement; replaced when the statement ends
 
 	conn       *pgxpool.Conn // nil if there is none
 	acquiredAt time.Time
@@ -82,7 +82,8 @@ func (c *pinnedConn) release() {
 	}
 }
 
-// takeTurn reports whether the caller has got the connection. If wait is true, it waits for as long as the statements before are quick.
+// takeTurn reports whether the caller has got the connection. If wait is true, it waits until the connection is free or a statement
+// on it becomes slow.
 func (c *pinnedConn) takeTurn(ctx context.Context, wait bool) bool {
 	select {
 	case c.turn <- struct{}{}:

@@ -36,7 +36,7 @@ func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read f
 	}
 }
 
-// hasTimeForLock reports whether a statement that waits for a lock fails before ctx ends. Otherwise pgx would close the connection.
+// hasTimeForLock reports whether ctx lasts longer than the lock timeout. If ctx ends during a statement, pgx closes the connection.
 func (d *Database) hasTimeForLock(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return !ok || time.Until(deadline) >= d.lockTimeout*3/2

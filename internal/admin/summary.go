@@ -48,7 +48,7 @@ type Counts struct {
 	OldestPendingAgeSeconds *float64 `json:"oldest_pending_age_seconds"`
 }
 
-// NewSummary returns the summary of an outbox without known problems.
+// NewSummary returns a Summary with the state OK and no counts.
 func NewSummary(name, schema string) Summary { return Summary{Name: name, Schema: schema, State: OK} }
 
 // AddProblem records a problem if it is worse than the known one.

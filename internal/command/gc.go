@@ -36,7 +36,7 @@ func configureGC(ctx context.Context, lookupEnv func(string) (string, bool)) {
 	}
 }
 
-// neededMemory returns the bytes that the runtime uses, if garbage may take three quarters as much as the live objects.
+// neededMemory returns the memory outside the heap plus 1.75 times the live heap, in bytes.
 func neededMemory() int64 {
 	read := func(name string) int64 {
 		sample := []metrics.Sample{{Name: name + ":bytes"}}

@@ -95,7 +95,7 @@ func (e *Entry) OutboxName(schema string) string { return relay.OutboxName(e.Nam
 // HasMany reports whether the settings contain a list of outboxes or a pattern.
 func (d *Database) HasMany() bool { return len(d.Outboxes) > 0 || sql.IsPattern(d.Schema) }
 
-// Entries returns the list of outboxes, or if there is none, one entry without a name for the general settings.
+// Entries returns the entries under "outboxes:" in the config file. Without that list it returns one unnamed entry with the top-level settings.
 func (d *Database) Entries() []Entry {
 	if len(d.Outboxes) > 0 {
 		return d.Outboxes

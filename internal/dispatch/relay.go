@@ -144,7 +144,7 @@ type Relay struct {
 	scanInterval  atomic.Int64  // in nanoseconds
 	mayResume     chan struct{} // receives a value when events may wait for a pause that has ended
 	scanNow       chan struct{} // requests a full scan beside the dispatcher
-	scanEnded     chan struct{} // receives a value after such a scan
+	scanEnded     chan struct{} // receives a value when a full scan beside the dispatcher has ended
 	pollNow       chan struct{} // makes the dispatcher poll at once, because an event is due earlier than expected
 	reportNow     chan struct{} // makes the relay save a report at once
 	mayHaveClaims chan struct{} // starts the takeover job

@@ -54,7 +54,7 @@ type setupRow struct {
 	Role              string
 	MissingPrivileges []string // privileges that a relay needs and the role lacks
 	HiddenTable       *string  // name of the events table if row level security hides all its rows from the role; otherwise nil
-	FilteredTable     *string  // the same if it may hide some rows
+	FilteredTable     *string  // name of the events table if row level security may hide some of its rows; otherwise nil
 	ConnectionLimit   *int     // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
 
 	// The following fields describe the database, and are the same in all rows.
