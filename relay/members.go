@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"sync"
 	"time"
 
@@ -89,8 +88,12 @@ func (r *Relay) followPattern(ctx context.Context, pattern *member) {
 	defer goroutines.Wait()
 	var running sync.Map // a context.CancelCauseFunc for each schema, until its outbox has stopped
 	for schemas := range r.searchSchemas(ctx, pattern) {
+		exists := make(map[string]bool, len(schemas))
+		for _, schema := range schemas {
+			exists[schema] = true
+		}
 		for schema, stop := range running.Range {
-			if !slices.Contains(schemas, schema.(string)) {
+			if !exists[schema.(string)] {
 				stop.(context.CancelCauseFunc)(errSchemaGone)
 			}
 		}
