@@ -47,6 +47,7 @@ func (r *Relay) runOutbox(ctx context.Context, m *member) error {
 	if err != nil {
 		return err
 	}
+	defer o.scanner.Close()
 	unregister, err := m.config.register(o.metrics)
 	if err != nil {
 		return err

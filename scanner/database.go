@@ -133,7 +133,21 @@ func (d *Database) useAny(ctx context.Context, use func(*pgx.Conn) error) error 
 		return err
 	}
 	defer conn.Release()
-	return use(conn.Conn())
+	return d.useConn(ctx, conn.Conn(), use)
+}
+
+// useConn calls use with conn. If conn is lost, it resets the pool, because the other connections are probably lost, too, and each would
+// make another statement fail.
+//
+// A long silence counts as a loss, unless outboxes share the pool. There, one slow statement would make PostgreSQL plan the statements of
+// all outboxes again. And by then each other connection was either used or closed, except for pinned ones whose outboxes are all idle.
+func (d *Database) useConn(ctx context.Context, conn *pgx.Conn, use func(*pgx.Conn) error) error {
+	began := time.Now()
+	err := use(conn)
+	if conn.IsClosed() && (ctx.Err() == nil || d.sharing == nil && time.Since(began) > statementTimeout*2/3) {
+		d.resetPool()
+	}
+	return err
 }
 
 // Notify sends a notification to the sessions that listen on channel.

@@ -27,11 +27,13 @@ type pins struct {
 	claimedAt atomic.Pointer[time.Time] // when events were last claimed; nil if never
 
 	mu       sync.Mutex
-	bySchema map[string]*pinnedConn
+	outboxes int // on all connections together
 }
 
 // pinnedConn is a connection that is kept out of the pool.
 type pinnedConn struct {
+	outboxes int // number of outboxes that are assigned to it; guarded by pins.mu
+
 	turn semaphore                     // of capacity 1; guards conn, acquiredAt and resets
 	slow atomic.Pointer[chan struct{}] // closed once a statement has run for slowStatement; replaced when the statement ends
 
@@ -41,7 +43,7 @@ type pinnedConn struct {
 }
 
 func newPins(conns int, lifetime time.Duration) *pins {
-	p := &pins{conns: make([]pinnedConn, conns), lifetime: lifetime, bySchema: map[string]*pinnedConn{}}
+	p := &pins{conns: make([]pinnedConn, conns), lifetime: lifetime}
 	for i := range p.conns {
 		p.conns[i].turn = make(semaphore, 1)
 		p.conns[i].slow.Store(new(make(chan struct{})))
@@ -49,14 +51,26 @@ func newPins(conns int, lifetime time.Duration) *pins {
 	return p
 }
 
-// connFor returns the connection of an outbox.
-func (p *pins) connFor(schema string) *pinnedConn {
+// assign returns the connection for another outbox. Call unassign when the outbox has stopped.
+func (p *pins) assign() *pinnedConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bySchema[schema] == nil {
-		p.bySchema[schema] = &p.conns[len(p.bySchema)/outboxesPerPin%len(p.conns)]
+	emptiest := &p.conns[0]
+	for i := range p.conns {
+		if c := &p.conns[i]; c.outboxes/outboxesPerPin < emptiest.outboxes/outboxesPerPin {
+			emptiest = c
+		}
 	}
-	return p.bySchema[schema]
+	emptiest.outboxes++
+	p.outboxes++
+	return emptiest
+}
+
+func (p *pins) unassign(c *pinnedConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.outboxes--
+	p.outboxes--
 }
 
 // isWorthWaiting reports whether a statement should wait for its connection instead of taking another. That saves connections in an idle
@@ -65,7 +79,7 @@ func (p *pins) isWorthWaiting(behindPooler bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	claimedAt := p.claimedAt.Load()
-	return claimedAt == nil || time.Since(*claimedAt) > idleAfter || len(p.bySchema) > outboxesPerPin && !behindPooler
+	return claimedAt == nil || time.Since(*claimedAt) > idleAfter || p.outboxes > outboxesPerPin && !behindPooler
 }
 
 // releaseAll returns the connections to the pool. No statement may be running.
@@ -122,5 +136,5 @@ func (d *Database) usePinned(ctx context.Context, c *pinnedConn, use func(*pgx.C
 		}
 		c.acquiredAt, c.resets = time.Now(), resets
 	}
-	return use(c.conn.Conn())
+	return d.useConn(ctx, c.conn.Conn(), use)
 }

@@ -25,7 +25,7 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 	if _, err := exec(t.Context(), s.queryOnce, known, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := locker.Exec(t.Context(), "begin; lock outbox.events"); err != nil {
+	if _, err := locker.Exec(t.Context(), "begin; lock outbox.events, outbox.schema_version"); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*statementTimeout)
@@ -37,5 +37,8 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 	}
 	if err := s.Use(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, known).Scan(nil) }); !isLockTimeout(err) {
 		t.Errorf("Use returns %v", err)
+	}
+	if err := s.CheckSchema(ctx); !isLockTimeout(err) {
+		t.Errorf("CheckSchema returns %v", err)
 	}
 }

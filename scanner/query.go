@@ -26,6 +26,9 @@ func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read f
 		if wasLocked && err != nil && ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", errTableLocked, ctx.Err())
 		}
+		if wasLocked && err == nil {
+			s.usage.isLocked.Store(false)
+		}
 		if !isLockTimeout(err) {
 			return err
 		}
@@ -53,7 +56,6 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 
 // queryOn executes a statement on conn.
 func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
-	began := time.Now()
 	if d.behindPooler.Load() {
 		err = d.queryBehindPooler(ctx, conn, text, values, read)
 	} else {
@@ -67,9 +69,6 @@ func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, val
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
 		d.presence.readOnlyAt.Store(new(time.Now()))
 		d.resetPool()
-	}
-	if conn.IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout*2/3) {
-		d.resetPool() // the other connections are probably lost, too, and each would make another statement fail
 	}
 	return err
 }

@@ -54,7 +54,8 @@ type Scanner struct {
 	maxCounted     int // the gauges count up to this many events in each state, and estimate the rest
 }
 
-// New returns a Scanner for an outbox of db. An outbox can have only one Scanner of the same Database at a time.
+// New returns a Scanner for an outbox of db. An outbox can have only one Scanner of the same Database at a time. Call Close after
+// the last use.
 func New(db *Database, opts Options) (*Scanner, error) {
 	statements, err := sql.ForRelay(opts.Schema)
 	if err != nil {
@@ -63,10 +64,17 @@ func New(db *Database, opts Options) (*Scanner, error) {
 	s := &Scanner{db: db, opts: opts, statements: statements, candidateLimit: newCandidateLimit(), busyKeys: make(chan string, 100), maxCounted: 50_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
 	if db.sharing != nil {
-		s.usage.conns, s.usage.pinned = make(semaphore, maxConnsOfOutbox), db.sharing.pins.connFor(opts.Schema)
+		s.usage.conns, s.usage.pinned = make(semaphore, maxConnsOfOutbox), db.sharing.pins.assign()
 	}
 	s.setFrontier(frontier{})
 	return s, nil
+}
+
+// Close leaves the Scanner's part of the connection pool to other outboxes. It may be called only once.
+func (s *Scanner) Close() {
+	if s.db.sharing != nil {
+		s.db.sharing.pins.unassign(s.usage.pinned)
+	}
 }
 
 // SearchFromStart makes the next claim search the indexes from their start, instead of from where the last claim ended. Call it if there

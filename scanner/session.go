@@ -89,7 +89,7 @@ func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 
 // CheckSchema returns a *sql.SchemaError if this build can't use the schema (see [sql.ReadVersion]).
 func (s *Scanner) CheckSchema(ctx context.Context) error {
-	return s.withConn(ctx, func(conn *pgx.Conn) error {
+	return s.useTable(ctx, "schema_version", func(conn *pgx.Conn) error {
 		_, err := sql.ReadVersion(ctx, conn, s.opts.Schema)
 		return err
 	})

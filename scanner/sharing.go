@@ -27,9 +27,9 @@ const (
 
 // sharing divides a connection pool between outboxes, so that those in trouble can't use it up. Any goroutine may use it.
 type sharing struct {
-	backlogConns semaphore // for all outboxes with a backlog: half of the pool
-	lockedConns  semaphore // for all outboxes whose tables are locked: a quarter of the pool
-	pins         *pins     // for the other outboxes: up to half of the pool
+	pins        *pins     // for healthy outboxes: up to half of the pool
+	slowConns   semaphore // for outboxes with a backlog or a locked table: the other half, except one that replaces an occupied pinned connection
+	lockedConns semaphore // the part of slowConns that outboxes with a locked table may use: a quarter of the pool
 
 	failedConnect atomic.Pointer[failure] // the last attempt to connect that failed; nil if there was none
 }
@@ -44,7 +44,7 @@ type usage struct {
 	conns      semaphore
 	pinned     *pinnedConn
 	hasBacklog atomic.Bool // whether claims reach their limit
-	isLocked   atomic.Bool // whether a statement has found a table locked since the last successful claim
+	isLocked   atomic.Bool // whether a statement has found a table locked, and neither it nor a claim has succeeded since
 }
 
 // semaphore contains a value for each connection that is in use.
@@ -56,7 +56,7 @@ func newSharing(config *pgxpool.Config) *sharing {
 	config.ConnConfig.StatementCacheCapacity *= sharedCacheFactor
 	config.ConnConfig.DescriptionCacheCapacity *= sharedCacheFactor
 	size := int(config.MaxConns)
-	return &sharing{backlogConns: make(semaphore, size/2), lockedConns: make(semaphore, size/4), pins: newPins(size/2, config.MaxConnLifetime)}
+	return &sharing{slowConns: make(semaphore, size/2-1), lockedConns: make(semaphore, size/4), pins: newPins(size/2, config.MaxConnLifetime)}
 }
 
 // acquire takes a connection from the pool.
@@ -77,8 +77,13 @@ func (d *Database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 // Use calls use with a connection, and returns its error. If the relay has many outboxes, Use first waits until this one may have another
 // connection. So use must not call methods of the Scanner.
 func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
+	return s.useTable(ctx, "events", use)
+}
+
+// useTable is like Use, for statements that would wait if the given table or view is locked.
+func (s *Scanner) useTable(ctx context.Context, table string, use func(*pgx.Conn) error) error {
 	return s.withConn(ctx, func(conn *pgx.Conn) error {
-		if err := s.db.checkTableLocks(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, "events"}.Sanitize()); err != nil {
+		if err := s.db.checkTableLocks(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, table}.Sanitize()); err != nil {
 			return err
 		}
 		return use(conn)
@@ -94,9 +99,9 @@ func (s *Scanner) withConn(ctx context.Context, use func(*pgx.Conn) error) error
 	limits, reason := []semaphore{s.usage.conns}, errNoFreeConn
 	isLocked, hasBacklog := s.usage.isLocked.Load(), s.usage.hasBacklog.Load()
 	if isLocked {
-		limits, reason = append(limits, shared.lockedConns), errTableLocked
+		limits, reason = append(limits, shared.lockedConns, shared.slowConns), errTableLocked
 	} else if hasBacklog {
-		limits = append(limits, shared.backlogConns)
+		limits = append(limits, shared.slowConns)
 	}
 	for _, limit := range limits {
 		select {
