@@ -56,6 +56,7 @@ func (r *Relay) Health() Health {
 	}
 	states := r.outboxes()
 	if len(states) == 0 {
+		r.wasReady = true
 		return healthy
 	}
 	h := states[max(slices.IndexFunc(states, func(s OutboxState) bool { return s.Health.Ready }), 0)].Health
