@@ -20,6 +20,7 @@ const (
 // crowdResult is the result of a measurement with a crowd.
 type crowdResult struct {
 	before, during streamResult // live events before the crowd's first event arrived, and from then on
+	afterCommit    streamResult // like during, but without the time that the writers waited for their transactions
 	rate           float64      // events of the crowd per second
 	behind         int          // events of the crowd that had not arrived at the end
 }
@@ -37,6 +38,7 @@ func (b *bench) reportCrowd(ctx context.Context, c crowd, undisturbed dayResult)
 	}
 	b.report.add(c.name+", live events against undisturbed, p50", "ms", percentile(r.during.lags, 50), percentile(undisturbed.live.lags, 50), noGoal)
 	b.report.add(c.name+", live events, p99", "ms", percentile(r.during.lags, 99), 0, p99)
+	b.report.add(c.name+", live events from the end of their commit, p99", "ms", percentile(r.afterCommit.lags, 99), 0, noGoal)
 	if len(r.before.lags) >= 100 {
 		b.report.add(c.name+", live events before the drain, p99", "ms", percentile(r.before.lags, 99), 0, p99)
 	}
@@ -103,6 +105,7 @@ func (f *flow) runCrowd(ctx context.Context, c crowd, own *consumer, live stream
 	defer cancel()
 	mishap, endMishap := context.WithCancel(ctx)
 	live.ended = func() bool { return mishap.Err() != nil }
+	live.committed = make([]time.Duration, live.events(maxCrowdDuration))
 	var inserts []time.Duration
 	var writers errgroup.Group
 	writers.Go(func() (err error) {
@@ -134,6 +137,7 @@ func (f *flow) runCrowd(ctx context.Context, c crowd, own *consumer, live stream
 	first := max(slices.IndexFunc(inserts, func(at time.Duration) bool { return at >= began }), 0)
 	r.before = summarizeStream(inserts[:first], f.consumer.at, ended, now())
 	r.during = summarizeStream(inserts[first:], f.consumer.at[first:], ended, now())
+	r.afterCommit = summarizeStream(live.committed[first:], f.consumer.at[first:], ended, now())
 	return r, nil
 }
 

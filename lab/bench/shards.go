@@ -100,6 +100,7 @@ func (f *flow) reportShards(ctx context.Context, urls []string, third *stack.Ser
 	}
 	const name = "20 databases, a frozen server and a backlog"
 	b.report.addLatency(name+", other outboxes", r.during.lags, nil, latencyGoals{p99: atMost(100)})
+	b.report.add(name+", other outboxes from the end of their commit, p99", "ms", percentile(r.afterCommit.lags, 99), 0, noGoal)
 	b.report.add(name+", their events missing", "events", float64(r.before.missing+r.during.missing), 0, atMost(0))
 	b.report.add(name+", drain", "/s", r.rate, 0, noGoal)
 	return nil

@@ -16,7 +16,8 @@ const streamPayloadSize = 500
 // stream describes events that are inserted at a constant rate, without BEGIN and COMMIT. Unlike a workload it ends on time, even if its
 // writers can't keep up.
 type stream struct {
-	ended func() bool // reports whether the stream has to end early; may be nil
+	ended     func() bool     // reports whether the stream has to end early; may be nil
+	committed []time.Duration // if not nil, receives the time at which each transaction returned, by the number of its first event
 
 	rate    int // events per second of all writers together
 	writers int
@@ -63,6 +64,7 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 					if err := river.commitJob(ctx, conn, eventType, first); err != nil {
 						return err
 					}
+					s.recordCommit(first)
 					continue
 				}
 				batch := &pgx.Batch{}
@@ -75,11 +77,18 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 				if err := conn.SendBatch(ctx, batch).Close(); err != nil {
 					return fmt.Errorf("inserting %s: %w", eventType, err)
 				}
+				s.recordCommit(first)
 			}
 			return nil
 		})
 	}
 	return inserted, g.Wait()
+}
+
+func (s stream) recordCommit(n int) {
+	if s.committed != nil {
+		s.committed[n] = now()
+	}
 }
 
 // orderingKey returns the ordering key of event n, or nil.
