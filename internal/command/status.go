@@ -39,7 +39,7 @@ var statuses = []struct {
 	{event.Published, "confirmed by RabbitMQ"},
 	{event.Failed, "the relay will try again: outbox-relay list --status FAILED"},
 	{event.Dead, "will not be tried again until an operator redelivers it: outbox-relay list --status DEAD"},
-	{event.Discarded, "will not be sent: an operator discarded it"},
+	{event.Discarded, "will not be sent: discarded or cancelled"},
 }
 
 // Run reads the status and prints it.

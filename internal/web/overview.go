@@ -52,7 +52,7 @@ var meanings = map[event.Status]string{
 	event.Published:  "confirmed by RabbitMQ",
 	event.Failed:     "the relay will try again",
 	event.Dead:       "will not be tried again until an operator redelivers it",
-	event.Discarded:  "will not be sent: an operator discarded it",
+	event.Discarded:  "will not be sent: discarded or cancelled",
 }
 
 // overview returns the data for the overview. Requests that arrive at the same time share one result. So they use only one of the page's
