@@ -32,7 +32,7 @@ type Options struct {
 	//
 	// If the order of events with an ordering key matters, declare the queue with the argument x-single-active-consumer. Otherwise several
 	// processes can handle events with the same key at the same time. If one process is too slow, distribute the events over several queues,
-	// as described in docs/producers-and-consumers.md.
+	// as described in docs/consumers.md.
 	Queue string
 
 	// Handle applies the effect of an event in tx. The consumer then commits tx, which also contains the event's inbox row; Handle must not
@@ -87,7 +87,7 @@ type Options struct {
 	//
 	// If the sequence of the outbox is set back by a restored dump or a failover to a logical replica, the consumer takes new events for
 	// old ones, and does not handle them. Before the relay runs again, set the sequence forward as described in
-	// docs/producers-and-consumers.md.
+	// docs/consumers.md.
 	LatestOnly bool
 
 	// Retention is the age at which the inbox rows with this consumer's Name are deleted; 0 keeps them for ever. If an event is

@@ -15,7 +15,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// The ordering keys are distributed over the queues that docs/producers-and-consumers.md declares. Each queue has two consumers. The active
+// The ordering keys are distributed over the queues that docs/consumers.md declares. Each queue has two consumers. The active
 // ones stop while they handle events, and the others take over. The effects of each key must be in the order of the events.
 //
 //test:slow needs Python
@@ -24,7 +24,7 @@ func TestSeveralQueuesKeepTheOrder(t *testing.T) {
 	o := newOutbox(t)
 	o.exchange = "outbox"
 	o.relay().ready()
-	page := newPage(t, "../docs/producers-and-consumers.md", o.databaseURL, o.amqpURL)
+	page := newPage(t, "../docs/consumers.md", o.databaseURL, o.amqpURL)
 	declare := page.command("queues", page.blocks["queues"])
 	declare.Env = append(declare.Env, "AMQP_URL="+o.amqpURL)
 	if said, err := declare.CombinedOutput(); err != nil {

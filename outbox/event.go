@@ -56,7 +56,7 @@ type Event struct {
 	//
 	// Concurrent transactions can insert events in the wrong order. To prevent this, lock the row that the key stands for before you insert
 	// the event. For example, if the key is the id of a customer, first lock or change the customer's row. Consumers have to keep the
-	// order, too; see docs/producers-and-consumers.md.
+	// order, too; see docs/consumers.md.
 	OrderingKey string
 	// Ordered sets the ordering key to AggregateType and AggregateID, so that the events of each aggregate are published in order.
 	Ordered bool

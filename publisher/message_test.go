@@ -45,9 +45,9 @@ func TestHeaderValues(t *testing.T) {
 	}
 }
 
-// The table in docs/producers-and-consumers.md must list each header that the relay adds. Watermill accepts only strings.
+// The table in docs/producers.md must list each header that the relay adds. Watermill accepts only strings.
 func TestOwnHeadersAreDocumentedStrings(t *testing.T) {
-	page, err := os.ReadFile("../docs/producers-and-consumers.md")
+	page, err := os.ReadFile("../docs/producers.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package sql_test
 
 import (
+	"maps"
 	"os"
 	osexec "os/exec"
 	"regexp"
@@ -15,7 +16,7 @@ import (
 // snippet matches a code block below a comment `<!-- run: KIND NAME -->` in a page.
 var snippet = regexp.MustCompile("(?s)<!-- run: (\\w+ [\\w-]+) -->\n```\\w+\n(.*?)```")
 
-// This test runs the snippets of docs/producers-and-consumers.md.
+// This test runs the snippets of docs/producers.md and docs/consumers.md.
 //
 //test:slow needs Python
 func TestSnippets(t *testing.T) {
@@ -25,7 +26,8 @@ func TestSnippets(t *testing.T) {
 	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
 		t.Fatal(err)
 	}
-	snippets := snippetsOf(t, "../docs/producers-and-consumers.md")
+	snippets := snippetsOf(t, "../docs/producers.md")
+	maps.Copy(snippets, snippetsOf(t, "../docs/consumers.md"))
 	delete(snippets, "sh queues") // integration_test runs this one
 	const (
 		placed   = "select count(*) from orders join outbox.events on aggregate_id = orders.id where event_type = 'order.placed'"
