@@ -93,15 +93,13 @@ func TestOutageOfTheDatabaseCostsNoAttempt(t *testing.T) {
 	env.database.Cut()
 	env.consume(o)
 	env.publish(uuid.NewString(), "{}", nil)
-	stacktest.Eventually(t, "the outage is told", func() bool { return strings.Contains(env.logs.String(), "events wait") })
+	env.awaitLine("events wait")
 	env.exec("drop function outbox.first_seen") // an error of the inbox must not count as a failure of the event either
 	env.database.Resume(t)
 	stacktest.Eventually(t, "connected", func() bool { return env.database.Accepted() > 0 })
 	env.exec(`create function outbox.first_seen(consumer text, event_id uuid) returns boolean language sql as $$ select true $$`)
 	env.await(1, inbox.Handled)
-	stacktest.Eventually(t, "the end of the outage is told", func() bool {
-		return strings.Contains(env.logs.String(), "events are handled again")
-	})
+	env.awaitLine("events are handled again")
 	if env.seen()[inbox.Failed] != 0 {
 		t.Error("a failed attempt was counted")
 	}
@@ -171,7 +169,7 @@ func TestGivenUpAfterMaxAttempts(t *testing.T) {
 	env.consume(o)
 	env.publish(uuid.NewString(), "{}", nil)
 	env.await(1, inbox.Handled)
-	letter := <-dead
+	letter := stacktest.Await(t, dead, "the dead letter")
 	env.await(1, inbox.DeadLettered)
 	got := fmt.Sprintf("%s %s %v", letter.Body, letter.Type, letter.Headers)
 	want := fmt.Sprintf(`{"total": 7} order.placed map[tenant:a x-inbox-attempts:5 x-inbox-consumer:billing `+
@@ -205,7 +203,7 @@ func TestGivenUpAtOnce(t *testing.T) {
 		"no header x-outbox-sequ": func() { env.publish(uuid.NewString(), "{}", nil) },
 	} {
 		publish()
-		letter := <-dead
+		letter := stacktest.Await(t, dead, "the dead letter")
 		if got, _ := letter.Headers["x-inbox-error"].(string); !strings.Contains(got, want) {
 			t.Errorf("given up because of %q, want %q", got, want)
 		}
@@ -223,7 +221,7 @@ func TestRedeliveredToThisQueueOnly(t *testing.T) {
 	}
 	env.consume(o)
 	env.publish(uuid.NewString(), "{}", amqp.Table{"x-outbox-exchange": "outbox", "x-outbox-routing-key": "order.placed"})
-	letter := <-dead
+	letter := stacktest.Await(t, dead, "the dead letter")
 	if why, _ := letter.Headers["x-inbox-error"].(string); letter.RoutingKey != "order.placed" || !strings.HasSuffix(why, "exchange outbox") {
 		t.Errorf("dead letter with routing key %s, because of %s", letter.RoutingKey, why)
 	}
@@ -238,10 +236,7 @@ func TestNothingIsThrownAway(t *testing.T) {
 	o.Handle = func(context.Context, pgx.Tx, *inbox.Message) error { return errors.New("no such account") }
 	env.consume(o)
 	env.publish(uuid.NewString(), "{}", nil)
-	told := func(what string) func() bool {
-		return func() bool { return strings.Contains(env.logs.String(), what) }
-	}
-	stacktest.Eventually(t, "the missing exchange is told", told("NOT_FOUND - no exchange"))
+	env.awaitLine("NOT_FOUND - no exchange")
 	if err := env.channel.ExchangeDeclare(env.exchange, "fanout", false, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -251,7 +246,7 @@ func TestNothingIsThrownAway(t *testing.T) {
 		t.Error("reported as dead-lettered, but no queue has the message")
 	}
 	dead := env.acceptDead()
-	<-dead
+	stacktest.Await(t, dead, "the dead letter")
 	env.await(1, inbox.DeadLettered)
 }
 
@@ -291,9 +286,7 @@ func TestCleanStop(t *testing.T) {
 		<-out
 		return effect(ctx, tx, m)
 	}
-	for range 10 {
-		env.publish(uuid.NewString(), "{}", nil)
-	}
+	env.publishMany(10, "{}", nil)
 	cancel, wait := env.start(o)
 	<-in
 	cancel()
@@ -324,7 +317,7 @@ func TestConsumerWaitsForRabbitMQ(t *testing.T) {
 		return err
 	}
 	env.consume(o)
-	stacktest.Eventually(t, "told", func() bool { return strings.Contains(env.logs.String(), "no connection to RabbitMQ") })
+	env.awaitLine("no connection to RabbitMQ")
 	env.amqp.Resume(t)
 	env.publish(uuid.NewString(), "{}", nil)
 	env.await(1, inbox.Handled)

@@ -38,7 +38,7 @@ func TestEventThatEndsTheDatabaseIsGivenUp(t *testing.T) {
 	}
 	env.consume(o)
 	env.publish(killer, "{}", nil)
-	if letter := <-dead; letter.MessageId != killer {
+	if letter := stacktest.Await(t, dead, "the dead letter"); letter.MessageId != killer {
 		t.Errorf("%+v", letter)
 	}
 	env.publish(uuid.NewString(), "{}", nil)
@@ -75,17 +75,7 @@ func TestStopWhileADeadLetterIsBlocked(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
 	servers := stacktest.StartServers(t, stack.Options{NoPostgres: true})
-	conn, err := amqp.Dial(servers.AMQPURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	if env.channel, err = conn.Channel(); err == nil {
-		_, err = env.channel.QueueDeclare(env.queue, true, false, false, false, nil)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	env.useBroker(servers.AMQPURL)
 	dead := env.acceptDead()
 	env.publish(uuid.NewString(), strings.Repeat("x", 12<<20), nil)
 	if err := servers.SetMemoryAlarm(t.Context(), true); err != nil {
@@ -95,9 +85,7 @@ func TestStopWhileADeadLetterIsBlocked(t *testing.T) {
 	o.AMQPURLs, o.Timeout = []string{servers.AMQPURL}, 20*time.Second
 	o.Handle = func(context.Context, pgx.Tx, *inbox.Message) error { return inbox.ErrPoison }
 	stop := env.consume(o)
-	stacktest.Eventually(t, "the dead letter is not accepted", func() bool {
-		return strings.Contains(env.logs.String(), "not accepted by the dead-letter exchange")
-	})
+	env.awaitLine("not accepted by the dead-letter exchange")
 	stop()
 	if err := servers.SetMemoryAlarm(t.Context(), false); err != nil {
 		t.Fatal(err)
@@ -230,7 +218,7 @@ func TestHeadersThatFitIntoNoColumnArePoison(t *testing.T) {
 	}
 	for _, aggregate := range []string{"a\x00", "\xff", string(long)} {
 		env.publish(uuid.NewString(), "{}", amqp.Table{"x-outbox-aggregate-id": aggregate, "x-outbox-sequence": "1"})
-		<-dead
+		stacktest.Await(t, dead, "the dead letter")
 	}
 }
 
@@ -250,9 +238,7 @@ func TestFailedCommitLeavesTheConnectionAlone(t *testing.T) {
 		return effect(ctx, tx, m)
 	}
 	const events = 200
-	for range events {
-		env.publish(uuid.NewString(), "{}", nil)
-	}
+	env.publishMany(events, "{}", nil)
 	env.consume(o)
 	env.await(events, inbox.Handled)
 	if n := env.seen()[inbox.Failed]; n != events {

@@ -41,13 +41,6 @@ func (env *testEnv) failingOptions() inbox.Options {
 	return o
 }
 
-func (env *testEnv) publishMany(n int, body string, headers amqp.Table) {
-	env.tb.Helper()
-	for range n {
-		env.publish(uuid.NewString(), body, headers)
-	}
-}
-
 func TestGoodEventsPassFailingOnes(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
@@ -220,14 +213,7 @@ func TestConsumerTimeout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := amqp.Dial(servers.AMQPURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	if env.channel, err = conn.Channel(); err != nil {
-		t.Fatal(err)
-	}
+	env.useBroker(servers.AMQPURL)
 	env.redeclare(amqp.Table{"x-queue-type": "quorum", amqp.SingleActiveConsumerArg: true})
 	env.acceptDead()
 	env.publishMany(1, "fails", amqp.Table{"x-outbox-ordering-key": "order/1"})

@@ -57,24 +57,29 @@ func newTestEnv(t *testing.T) *testEnv {
 		t.Fatal(err)
 	}
 	env.exec("create table effects (event_id uuid, body text)")
-	broker, err := amqp.Dial(amqpURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if env.channel, err = broker.Channel(); err != nil {
-		t.Fatal(err)
-	}
-	channel := env.channel // a test may replace env.channel
-	t.Cleanup(func() {
-		_, _ = channel.QueueDelete(env.queue, false, false, false)
-		_ = channel.ExchangeDelete(env.exchange, false, false)
-		_ = broker.Close()
-	})
-	if _, err := env.channel.QueueDeclare(env.queue, true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	env.useBroker(amqpURL)
 	env.database, env.amqp = stacktest.NewProxy(t, databaseURL), stacktest.NewProxy(t, amqpURL)
 	return env
+}
+
+// useBroker connects env.channel to a RabbitMQ, and declares the queue there.
+func (env *testEnv) useBroker(url string) {
+	env.tb.Helper()
+	conn, err := amqp.Dial(url)
+	if err != nil {
+		env.tb.Fatal(err)
+	}
+	channel, err := conn.Channel()
+	if err != nil {
+		env.tb.Fatal(err)
+	}
+	env.tb.Cleanup(func() {
+		_, _ = channel.QueueDelete(env.queue, false, false, false)
+		_ = channel.ExchangeDelete(env.exchange, false, false)
+		_ = conn.Close()
+	})
+	env.channel = channel
+	env.redeclare(nil)
 }
 
 func newPool(t *testing.T, url string) *pgxpool.Pool {
@@ -198,6 +203,14 @@ func (env *testEnv) publish(id string, body string, headers amqp.Table) {
 	})
 	if err != nil {
 		env.tb.Fatal(err)
+	}
+}
+
+// publishMany sends n events with new ids.
+func (env *testEnv) publishMany(n int, body string, headers amqp.Table) {
+	env.tb.Helper()
+	for range n {
+		env.publish(uuid.NewString(), body, headers)
 	}
 }
 
