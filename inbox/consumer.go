@@ -86,11 +86,12 @@ func (c *Consumer) Run(ctx context.Context) error {
 		pruning.Go(func() { c.prune(ctx) })
 	}
 	prefetch := c.initialPrefetch(ctx)
-	for try := 0; ctx.Err() == nil; try++ {
+	retries := 0 // since the last stable connection
+	for node := 0; ctx.Err() == nil; node = (node + 1) % len(c.opts.AMQPURLs) {
 		startedAt := time.Now()
-		err := c.newSession(c.opts.AMQPURLs[try%len(c.opts.AMQPURLs)], prefetch).run(ctx)
+		err := c.newSession(c.opts.AMQPURLs[node], prefetch).run(ctx)
 		if time.Since(startedAt) > stableSessionAge {
-			try = 0
+			retries = 0
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -105,7 +106,8 @@ func (c *Consumer) Run(ctx context.Context) error {
 			c.loggedConnected.Store(false)
 			c.opts.Logger.Warn("no connection to RabbitMQ, will retry", "error", err)
 		}
-		sleep(ctx, backoffDelay(minRetryDelay, maxRetryDelay, try))
+		sleep(ctx, backoffDelay(minRetryDelay, maxRetryDelay, retries))
+		retries++
 	}
 	if n := c.abandoned.Load(); n > 0 {
 		return fmt.Errorf("%w, in %d calls", errAbandoned, n)

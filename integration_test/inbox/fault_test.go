@@ -287,3 +287,15 @@ func TestHandlersCannotAcknowledge(t *testing.T) {
 		t.Error("the channel was closed")
 	}
 }
+
+func TestFrozenNodeIsSkipped(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	frozen := stacktest.NewProxy(t, stacktest.SharedAMQP(t))
+	frozen.Stall()
+	o := env.options()
+	o.AMQPURLs = []string{"amqp://127.0.0.1:1/", frozen.URL, env.amqp.URL}
+	env.consume(o)
+	env.publishMany(1, "{}", nil)
+	env.await(1, inbox.Handled)
+}
