@@ -42,12 +42,15 @@ func (c *Consumer) newSession(url string, prefetch int) *session {
 // run connects to RabbitMQ, and handles messages until the connection is lost, ctx is done, or s.end is called. It returns the reason.
 // RabbitMQ puts the messages that were not acknowledged back into the queue.
 func (s *session) run(ctx context.Context) error {
-	conn, _, err := dial(ctx, s.url, "inbox "+s.opts.Name)
+	conn, abort, err := dial(ctx, s.url, "inbox "+s.opts.Name)
 	if err != nil {
 		return fmt.Errorf("connecting to RabbitMQ: %w", err)
 	}
 	defer closeConn(conn)
 	defer s.deadLetters.close()
+	// The calls up to the subscription ignore ctx, so close the socket when ctx is done. Later it must stay open for acknowledgements.
+	keepOpen := context.AfterFunc(ctx, abort)
+	defer keepOpen()
 	channel, err := conn.Channel()
 	if err != nil {
 		return fmt.Errorf("opening a channel: %w", err)
@@ -57,6 +60,9 @@ func (s *session) run(ctx context.Context) error {
 	deliveries, err := s.subscribe(channel)
 	if err != nil {
 		return err
+	}
+	if !keepOpen() {
+		return ctx.Err()
 	}
 	if !s.loggedConnected.Swap(true) {
 		s.opts.Logger.Info("consuming")

@@ -299,3 +299,19 @@ func TestFrozenNodeIsSkipped(t *testing.T) {
 	env.publishMany(1, "{}", nil)
 	env.await(1, inbox.Handled)
 }
+
+func TestStopWhileDeclareWaitsForRabbitMQ(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	o := env.options()
+	o.Declare = func(channel *amqp.Channel) error {
+		stop()
+		<-channel.NotifyClose(make(chan *amqp.Error, 1)) // like a call that gets no answer, while heartbeats still arrive
+		return amqp.ErrClosed
+	}
+	if err := stacktest.Await(t, env.runForError(ctx, o), "the end of Run"); err != nil {
+		t.Error(err)
+	}
+}
