@@ -24,13 +24,14 @@ func (s *session) giveUp(sessionCtx context.Context, m *Message, failure error, 
 			log.Error("event given up, and sent to the dead-letter exchange", "error", failure)
 			s.forgetFailures(sessionCtx, m)
 			s.acknowledge(m, DeadLettered)
-			return
-		}
-		if sessionCtx.Err() != nil {
-			return
-		}
-		if s.deadLetterOutage.Allow() {
+		} else if sessionCtx.Err() == nil && s.deadLetterOutage.Allow() {
 			log.Error("event given up, but not accepted by the dead-letter exchange, will retry", "error", err)
+		}
+		if errors.Is(failure, errAbandoned) && s.areAllWorkersAbandoned() {
+			s.end(errAbandoned) // only after the dead letter was tried, so that the next process does not hang on the same event
+		}
+		if err == nil || sessionCtx.Err() != nil {
+			return
 		}
 		s.backOff(sessionCtx, m, backoffDelay(minRetryDelay, maxRetryDelay, try))
 	}

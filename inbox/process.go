@@ -44,9 +44,6 @@ func (s *session) process(sessionCtx context.Context, d *amqp.Delivery) {
 	for s.work(sessionCtx, m, &history); history.last != nil; {
 		if history.outages == 0 && (history.attempts >= s.opts.MaxAttempts || errors.Is(history.last, ErrPoison)) {
 			s.giveUp(sessionCtx, m, history.last, history.attempts)
-			if errors.Is(history.last, errAbandoned) && s.areAllWorkersAbandoned() {
-				s.end(errAbandoned)
-			}
 			return
 		}
 		if sessionCtx.Err() != nil {

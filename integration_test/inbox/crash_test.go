@@ -166,14 +166,24 @@ func TestFreezeWithoutAContextCostsNoAttempt(t *testing.T) {
 
 func TestRunEndsIfAllWorkersHang(t *testing.T) {
 	t.Parallel()
-	env := newTestEnv(t)
-	dead := env.acceptDead()
-	o, _ := env.hangingOptions()
-	env.publishMany(2*o.Workers, "hangs", nil)
-	if err := stacktest.Await(t, env.runForError(t.Context(), o), "the end of Run"); err == nil || !strings.Contains(err.Error(), "Workers") {
-		t.Errorf("Run returns %v", err)
+	for name, acceptsDead := range map[string]bool{"with a dead-letter exchange": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			env := newTestEnv(t)
+			var dead <-chan amqp.Delivery
+			if acceptsDead {
+				dead = env.acceptDead()
+			}
+			o, _ := env.hangingOptions()
+			env.publishMany(2*o.Workers, "hangs", nil)
+			if err := stacktest.Await(t, env.runForError(t.Context(), o), "the end of Run"); err == nil || !strings.Contains(err.Error(), "Workers") {
+				t.Errorf("Run returns %v", err)
+			}
+			if acceptsDead {
+				stacktest.Await(t, dead, "a dead letter, so that the next process gets further")
+			}
+		})
 	}
-	stacktest.Await(t, dead, "a dead letter, so that the next process gets further")
 }
 
 func TestStreamIsRefused(t *testing.T) {
