@@ -34,9 +34,9 @@ type Event struct {
 	// ContentType is the content type of the message. The default is application/json, or application/octet-stream for PayloadBytes.
 	ContentType string
 
-	// Headers become headers of the message. Package encoding/json must be able to encode the values. Names that begin with x-outbox- are
-	// reserved for the relay. If there is no header traceparent, Enqueue adds the headers traceparent and tracestate, with the trace context
-	// of its parameter ctx (https://www.w3.org/TR/trace-context/).
+	// Headers become headers of the message. They are stored with encoding/json, so a []byte arrives as a string in base64, and a time.Time
+	// as a string, too. The name x-outbox and names that begin with x-outbox- are reserved for the relay. If there is no header traceparent,
+	// Enqueue adds traceparent and tracestate, with the trace context of its parameter ctx (https://www.w3.org/TR/trace-context/).
 	Headers map[string]any
 
 	// Properties become properties of the message.
@@ -170,6 +170,9 @@ func (e *Event) encodeHeaders(trace propagation.MapCarrier) (*string, error) {
 		return nil, fmt.Errorf("Headers can't be encoded as JSON: %w", err)
 	}
 	object := string(text)
+	if strings.Contains(strings.ReplaceAll(object, `\\`, ""), `\u0000`) { // an escaped backslash begins no escape sequence
+		return nil, errors.New("Headers must not contain zero bytes, because PostgreSQL can't store them in jsonb")
+	}
 	return &object, nil
 }
 
@@ -214,6 +217,8 @@ func (e *Event) validate() error {
 		return errors.New("Payload and PayloadBytes must not both be set")
 	case e.Payload != nil && !json.Valid(e.Payload):
 		return errors.New("Payload is not JSON; use PayloadBytes for other formats")
+	case !utf8.Valid(e.Payload): // json.Valid does not check this
+		return errors.New("Payload must be UTF-8; use PayloadBytes for other encodings")
 	case e.Delay < 0:
 		return fmt.Errorf("Delay must not be negative, and is %s", e.Delay)
 	case e.Delay > 0 && !e.AvailableAt.IsZero():

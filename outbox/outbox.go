@@ -64,8 +64,9 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, events ...Event) error {
 		return err
 	}
 	var batch pgx.Batch
+	statement := s.insertStatement(1)
 	for _, row := range rows {
-		batch.Queue(s.insertStatement(1), row...)
+		batch.Queue(statement, row...)
 	}
 	return s.explainError(tx.SendBatch(ctx, &batch).Close())
 }

@@ -263,12 +263,14 @@ func TestErrorsNameTheField(t *testing.T) {
 		"Properties.AppID must have at most 255 bytes":   func(e *outbox.Event) { e.Properties.AppID = long },
 		"Properties.Type must be UTF-8":                  func(e *outbox.Event) { e.Properties.Type = "\x00" },
 		"Properties.Timestamp must be in the years":      func(e *outbox.Event) { e.Properties.Timestamp = time.Unix(-1, 0) },
+		"Payload must be UTF-8":                          func(e *outbox.Event) { e.Payload = []byte("\"M\xfcller\"") },
+		"Headers must not contain zero bytes":            func(e *outbox.Event) { e.Headers = map[string]any{"a": []string{"\\\x00"}} },
 		"Delay must not be negative":                     func(e *outbox.Event) { e.Delay = -1 },
 		"Delay and AvailableAt must not both be set":     func(e *outbox.Event) { e.Delay, e.AvailableAt = 1, time.Now() },
 		"an event with this ID is already in the outbox": func(e *outbox.Event) { e.ID = taken },
 	} {
 		first, bad := newEvent("1"), newEvent("2")
-		first.ID = taken
+		first.ID, first.Headers = taken, map[string]any{"no zero byte": `\u0000`}
 		change(&bad)
 		for name, enqueue := range enqueueFuncs {
 			err := enqueue(t.Context(), "rollback", first, bad)
