@@ -74,9 +74,9 @@ const (
 // nil. Run starts up to one goroutine for each prefetched message, one for each call of Handle, and one that deletes old rows. All of them
 // have ended when Run returns nil.
 //
-// Run returns an error if the queue is a stream. It also returns an error if calls of Handle do not return (see Options.Timeout): when as
-// many as Options.Workers were given up, and otherwise when ctx is done. End the process then, because nothing else can stop these calls.
-// Do not wait for the pool's Close, because they still hold connections.
+// Run returns an error if the queue is a stream, or if abandoned calls of Handle are still running (see Options.Timeout). It goes on until
+// there are as many such calls as Options.Workers, or until ctx is done. After this error end the process, because nothing else can stop
+// the calls. Do not wait for the pool's Close, because they still hold connections.
 func (c *Consumer) Run(ctx context.Context) error {
 	var pruning waitGroup
 	defer pruning.Wait()

@@ -29,34 +29,39 @@ var (
 // attemptCountingCrashes is like attempt, but runs the attempt alone if the event may have killed a process. After maxCrashes it makes no
 // attempt, and returns an error that wraps ErrPoison.
 func (c *Consumer) attemptCountingCrashes(sessionCtx context.Context, m *Message, isRetry bool) (Outcome, error) {
-	run := func(lock sync.Locker, isAlone bool) (Outcome, error) {
-		lock.Lock()
-		defer lock.Unlock()
-		if sessionCtx.Err() != nil {
-			return 0, fmt.Errorf("%w: the session has ended", ErrUnavailable)
-		}
-		if err := c.recordOrdered(sessionCtx, m); err != nil {
-			return 0, err
-		}
-		if !m.Redelivered {
-			return c.attempt(sessionCtx, m, isRetry)
-		}
-		if err := c.beginAttempt(sessionCtx, m, isAlone); err != nil {
-			return 0, err
-		}
-		outcome, err := c.attempt(sessionCtx, m, true)
-		if err != nil { // a successful attempt deletes its row itself
-			ctx, cancel := c.withTimeout(sessionCtx)
-			defer cancel()
-			// If this fails, the next attempt deletes the row. Another process would handle the event alone, which does no harm.
-			_ = c.call(ctx, nil, "end_attempt($1, $2)", c.opts.Name, m.EventID)
-		}
+	attemptsMu.RLock()
+	outcome, err := c.attemptLocked(sessionCtx, m, isRetry, false)
+	attemptsMu.RUnlock()
+	if !errors.Is(err, errMustRunAlone) {
 		return outcome, err
 	}
-	outcome, err := run(attemptsMu.RLocker(), false)
-	if errors.Is(err, errMustRunAlone) {
-		c.opts.Logger.Warn("a process has died while it handled this event, so the event is now handled alone", "event_id", m.EventID)
-		return run(&attemptsMu, true)
+	c.opts.Logger.Warn("a process has died while it handled this event, so the event is now handled alone", "event_id", m.EventID)
+	attemptsMu.Lock()
+	defer attemptsMu.Unlock()
+	return c.attemptLocked(sessionCtx, m, isRetry, true)
+}
+
+// attemptLocked makes an attempt, which it records in inbox_attempts if m was redelivered. The caller holds attemptsMu, exclusively if
+// isAlone is true.
+func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry, isAlone bool) (Outcome, error) {
+	if sessionCtx.Err() != nil {
+		return 0, fmt.Errorf("%w: the session has ended", ErrUnavailable)
+	}
+	if err := c.recordOrdered(sessionCtx, m); err != nil {
+		return 0, err
+	}
+	if !m.Redelivered {
+		return c.attempt(sessionCtx, m, isRetry)
+	}
+	if err := c.beginAttempt(sessionCtx, m, isAlone); err != nil {
+		return 0, err
+	}
+	outcome, err := c.attempt(sessionCtx, m, true)
+	if err != nil { // a successful attempt deletes its row itself
+		ctx, cancel := c.withTimeout(sessionCtx)
+		defer cancel()
+		// If this fails, the next attempt deletes the row. Another process would handle the event alone, which does no harm.
+		_ = c.call(ctx, nil, "end_attempt($1, $2)", c.opts.Name, m.EventID)
 	}
 	return outcome, err
 }

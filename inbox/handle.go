@@ -15,8 +15,8 @@ import (
 // errAbandoned means that the consumer no longer waits for a call of Handle.
 var errAbandoned = errors.New("Handle ignores its context, and has not returned after Options.Timeout")
 
-// callHandle calls Options.Handle with a copy of the message, so that a later attempt does not see what Handle has changed. If Handle
-// panics, callHandle returns an error with the stack.
+// callHandle calls Options.Handle with a copy of the message, so that a later attempt does not see what Handle has changed. Tables and
+// arrays within headers are not copied. If Handle panics, callHandle returns an error with the stack.
 //
 // If Handle has not returned idleMargin after ctx is done, callHandle returns errAbandoned, and has closed the transaction's socket. The
 // caller must not use tx after that, because Handle may still use it.
@@ -34,8 +34,8 @@ func (c *Consumer) callHandle(ctx context.Context, tx pgx.Tx, m *Message) error 
 			select {
 			case result <- err:
 			case <-abandoned:
-				c.abandoned.Add(-1)
 				rollback(ctx, tx) // frees the connection's place in the pool
+				c.abandoned.Add(-1)
 			}
 		}()
 		err = c.opts.Handle(ctx, tx, &message)

@@ -34,7 +34,8 @@ type Message struct {
 var ErrPoison = errors.New("poison")
 
 // ErrUnavailable means that another service that Handle needs is down, so the event is not the cause of the failure. If Handle returns an
-// error that wraps ErrUnavailable, the consumer retries every few seconds until Handle succeeds, and counts no failed attempt.
+// error that wraps ErrUnavailable, the consumer retries until Handle succeeds, and counts no failed attempt. An event is retried every few
+// seconds, or less often if hundreds are waiting.
 var ErrUnavailable = errors.New("unavailable")
 
 // Outcome is the result of an attempt to handle a message.

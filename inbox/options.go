@@ -36,8 +36,8 @@ type Options struct {
 	Queue string
 
 	// Handle applies the effect of an event in tx. The consumer then commits tx, which also contains the event's inbox row; Handle must not
-	// commit or roll back. ctx is done after Timeout, and contains the trace context of the message. Several goroutines call Handle at the
-	// same time, one for each of Workers.
+	// commit or roll back. ctx is done after Timeout, and contains the trace context of the message. Up to Workers calls run at the
+	// same time, each in its own goroutine.
 	//
 	// After an error or a panic the consumer rolls back and retries later. After MaxAttempts failed attempts it gives up. If the error
 	// wraps ErrPoison, it gives up at once. If the error wraps ErrUnavailable, it retries until Handle succeeds.
@@ -67,7 +67,7 @@ type Options struct {
 
 	MaxAttempts int // number of failed attempts after which an event is given up; outages of the database do not count
 
-	// Timeout is the maximum time for Handle and the commit, and for each other transaction of the consumer.
+	// Timeout is the maximum time for Handle and the commit, and for each other transaction that a message needs.
 	//
 	// If Handle ignores its context, and has not returned five seconds after Timeout, the consumer abandons the call: it logs an error, ends
 	// the transaction, and gives the event up. There is no retry, because each such call keeps a connection of the pool. See also Run.

@@ -41,7 +41,8 @@ func (s *session) process(sessionCtx context.Context, d *amqp.Delivery) {
 		return
 	}
 	var history failureHistory
-	for s.work(sessionCtx, m, &history); history.last != nil; {
+	s.work(sessionCtx, m, &history)
+	for history.last != nil {
 		if history.outages == 0 && (history.attempts >= s.opts.MaxAttempts || errors.Is(history.last, ErrPoison)) {
 			s.giveUp(sessionCtx, m, history.last, history.attempts)
 			return
