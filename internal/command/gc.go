@@ -11,8 +11,8 @@ import (
 const (
 	// gcPercent is the value for GOGC. With Go's default of 100 the garbage collector would run all the time, because the live heap is only
 	// a few megabytes.
-	gcPercent = 400
-	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to five times its live size,
+	gcPercent = 300
+	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to four times its live size,
 	// which is too much when events are large.
 	memoryLimit = 96 << 20
 )
