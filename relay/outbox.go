@@ -87,7 +87,9 @@ func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, 
 			return c.Trace(a)
 		}
 	}
-	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
+	table := dispatch.Table{
+		Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport, CountWaitingCommits: m.db.pool.CountWaitingCommits,
+	}
 	o.dispatcher = dispatch.New(options, table, pub, notifications)
 	o.setup = newSetupCheck(sc, m.schema, m.db, c.Logger)
 	o.jobs = append(o.setup.jobs(c.checkInterval(), o.dispatcher.IdleGates()), o.routingJob())

@@ -44,8 +44,9 @@ type DatabaseState struct {
 	MayHaveClaims     bool // whether any relay may have claimed events; if so, call TakeOver
 	MayHaveLostWrites bool // whether this is the first claim after the start, a crash of the server or a fail-over; if so, call Sweep
 
-	Xmax         uint64 // one more than the highest id of a transaction that has ended, on the whole server
-	LastSequence int64  // the highest sequence number that was assigned, also by open transactions
+	Xmax             uint64 // one more than the highest id of a transaction that has ended, on the whole server
+	OpenTransactions int    // number of transactions that have written and not ended, on the whole server
+	LastSequence     int64  // the highest sequence number that was assigned, also by open transactions
 }
 
 // ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
@@ -91,6 +92,7 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
 	state.MayHaveClaims, state.MayHaveLostWrites = p.oldest > 0, f.polledAt.IsZero()
 	state.Xmax, state.LastSequence = p.snapshot.xmax, p.lastSequence
+	state.OpenTransactions = len(p.snapshot.openXIDs) + int(p.aboveXmax)
 	p.due = firstPositions(heads)
 	state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {

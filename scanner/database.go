@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // DatabaseOptions configure a Database.
@@ -160,4 +162,20 @@ func (d *Database) Notify(ctx context.Context, channel, payload string) error {
 		return fmt.Errorf("sending a notification: %w", err)
 	}
 	return nil
+}
+
+// CountWaitingCommits returns the number of transactions on the server that wait, because only one that notifies can commit at a time.
+func (d *Database) CountWaitingCommits(ctx context.Context) (waiting int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	err = d.Use(ctx, func(conn *pgx.Conn) error {
+		return d.queryOn(ctx, conn, sql.ForDatabase().CountWaitingCommits, nil, func(rows pgx.Rows) (err error) {
+			waiting, err = pgx.CollectOneRow(rows, pgx.RowTo[int])
+			return err
+		})
+	})
+	if err != nil {
+		return 0, fmt.Errorf("reading pg_locks: %w", err)
+	}
+	return waiting, nil
 }

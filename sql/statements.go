@@ -44,11 +44,12 @@ func ForRelay(schema string) (*Statements, error) { return load[Statements](temp
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
-	FindLock     string
-	FindSchemas  string
-	LockPresence string
-	SetDoorbells string
-	Setup        string
+	CountWaitingCommits string
+	FindLock            string
+	FindSchemas         string
+	LockPresence        string
+	SetDoorbells        string
+	Setup               string
 }
 
 // ForDatabase returns the DatabaseStatements. Do not change them.

@@ -120,6 +120,7 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 	if state.MayHaveClaims {
 		signal(d.mayHaveClaims)
 	}
+	d.watchCommits(began, state)
 	d.schedule.recordPoll(began, claim, state)
 	if pollsOften {
 		d.schedule.followUpBy(began.Add(shortLookAhead))

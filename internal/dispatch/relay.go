@@ -62,7 +62,7 @@ type Outbox interface {
 	ResumeEvents(ctx context.Context) (resumed int, more bool, err error)
 }
 
-// Table contains the operations on the outbox table, grouped by the part of the relay that uses them. A scanner.Scanner provides them all.
+// Table contains the operations on the outbox table, grouped by the part of the relay that uses them. The package scanner provides them.
 type Table struct {
 	Outbox   Outbox
 	Leases   Leases
@@ -73,6 +73,8 @@ type Table struct {
 	Prune func(ctx context.Context) (pruned scanner.PruneResult, wait time.Duration, err error)
 	// SaveReport saves the relay's report about itself, which `outbox-relay status` prints.
 	SaveReport func(ctx context.Context, report event.Report) error
+	// CountWaitingCommits returns the number of transactions that wait, because only one that notifies can commit at a time.
+	CountWaitingCommits func(ctx context.Context) (int, error)
 }
 
 // Await waits until RabbitMQ has answered for all events of one call of Publish, and returns their outcomes in the same order. If ctx is
@@ -138,6 +140,9 @@ type Relay struct {
 	stats    *stats.Stats
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
+	commitsMayWait chan struct{} // starts waitingCommitsJob
+	commitsWait    atomic.Bool   // set by waitingCommitsJob, and reset by the next poll
+
 	gates     IdleGates
 	wasActive atomic.Bool // whether a poll has shown activity since idleJob last ran
 
@@ -162,7 +167,7 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), mayHaveClaims: make(chan struct{}, 1), sweepNow: make(chan struct{}, 1),
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		scanNow: make(chan struct{}, 1), scanEnded: make(chan struct{}, 1),
+		scanNow: make(chan struct{}, 1), scanEnded: make(chan struct{}, 1), commitsMayWait: make(chan struct{}, 1),
 		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))

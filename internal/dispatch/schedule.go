@@ -57,10 +57,12 @@ type schedule struct {
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
 
 	busy           bool                  // whether the relay polls all the time, because there are many events
+	busyUntil      time.Time             // until then minPollingRate is enough to be busy, because notifications have slowed the writers down
+	averageRate    float64               // events a second, averaged over about a second
 	events         int                   // number of events found since the rate was last measured
 	rateMeasuredAt time.Time             // when the rate was last measured
 	measuredState  scanner.DatabaseState // the result of the poll at that time
-	pollDelay      time.Duration         // added to pollInterval, because other relays claim a part of the events
+	pollDelay      time.Duration         // added to pollInterval, because this relay gets few events
 }
 
 // fullScanDue reports whether the next poll has to be a full scan.
@@ -122,7 +124,13 @@ func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state sc
 		events := max(s.events, estimateCommits(s.measuredState, state))
 		s.pollDelay = min(pollInterval*time.Duration(events-s.events)/time.Duration(max(s.events, 1)), maxPollDelay)
 		rate := float64(events) / elapsed.Seconds()
-		s.setBusy(rate > busyRate || s.busy && rate > quietRate)
+		s.averageRate += (rate - s.averageRate) * min(elapsed.Seconds(), 1)
+		hasHighRate := rate > busyRate || s.busy && rate > quietRate
+		mustPoll := startedAt.Before(s.busyUntil) && s.averageRate >= minPollingRate
+		if mustPoll && !hasHighRate {
+			s.pollDelay = maxPollDelay
+		}
+		s.setBusy(hasHighRate || mustPoll)
 	}
 	s.events, s.rateMeasuredAt, s.measuredState = 0, startedAt, state
 }

@@ -61,6 +61,20 @@ func TestPollsAtHighRatesAndSleepsAtLowRates(t *testing.T) {
 	}
 }
 
+func TestPollsAtALowRateOnlyForAWhileAfterCommitsHaveWaited(t *testing.T) {
+	now := time.Now()
+	s := &schedule{scanInterval: time.Hour, listener: &fakeListener{}, busyUntil: now.Add(stayBusyFor)}
+	for i, step := range []struct {
+		rate   int
+		during time.Duration
+		busy   bool
+	}{{200, time.Second, true}, {0, 100 * time.Millisecond, true}, {0, 2 * time.Second, false}, {200, time.Second, true}, {200, stayBusyFor, false}} {
+		if now = pollSteadily(s, now, step.rate, step.during); s.busy != step.busy {
+			t.Errorf("after step %d busy is %t", i, s.busy)
+		}
+	}
+}
+
 func TestSleepsOnlyWhenNoOlderTransactionIsOpen(t *testing.T) {
 	const interval = 5 * time.Second
 	for _, test := range []struct {

@@ -37,6 +37,7 @@ var scenarios = []scenario{
 	{"idle", idle},
 	{"writers", writers},
 	{"ordered", ordered},
+	{"commits", slowCommits},
 	{"several", several},
 	{"memory", memory},
 	{"disk", disk},
