@@ -222,7 +222,7 @@ create trigger events_follow_status after update of status, published_at on {{.s
   for each row when (new.status <> 'PUBLISHING' and new.waits_for = old.waits_for) execute function {{.schema}}.follow_status();
 
 -- Notifies the relays of a new event. The trigger events_doorbell calls this function only if a relay sleeps, because transactions that
--- notify have to wait for each other when they commit. The channel has the name of the schema. The payload is always empty, so that
+-- notify have to wait for each other when they commit. All outboxes use one channel. The payload is only the schema, so that
 -- PostgreSQL sends one notification for a transaction that inserts many events. If PostgreSQL's notification queue is full, each commit
 -- with a NOTIFY fails. So the function stops notifying when a quarter of the queue is used. Then the relay finds the events with its
 -- regular scan.
