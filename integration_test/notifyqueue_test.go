@@ -49,7 +49,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 		o.insert(l, "with a full queue", 1)
 	}
 	relay.says("the database is not set up as the relay needs it", "notification queue", "pg_terminate_backend", "postgres")
-	relay.says("listener is down: events wait for the fallback scan", "notification queue")
+	relay.says("listener is down: events are found by polling", "notification queue")
 	o.insert(l, "with a full queue", 1)
 	o.reconcile(l, c) // without a scan
 

@@ -100,7 +100,7 @@ func TestPoolerThatSwallowsNotifications(t *testing.T) {
 				t.Errorf("%d sessions of the pooler hold the doorbell's lock", locks)
 			}
 			status, body := relay.answer("/readyz")
-			if status != 200 || !strings.Contains(body, "not connected: events wait for the fallback scan") {
+			if status != 200 || !strings.Contains(body, "not connected: events are found by polling") {
 				t.Errorf("/readyz: %d %s", status, body)
 			}
 			for _, path := range []string{"/api/status", "/api/events", "/api/status"} {

@@ -13,7 +13,7 @@ func (l *Listener) logFailed(err error) {
 	case wasDown:
 		l.opts.Logger.Warn("listener is still down", "error", err, "down_for", downFor.Round(time.Second))
 	default:
-		l.opts.Logger.Warn("listener is down: events wait for the fallback scan", "error", err)
+		l.opts.Logger.Warn("listener is down: events are found by polling", "error", err)
 	}
 }
 

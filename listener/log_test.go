@@ -21,7 +21,7 @@ func TestOutageIsToldOnceAMinute(t *testing.T) {
 		}
 		l.logConnected()
 		for message, times := range map[string]int{
-			`msg="listener is connected"`: 1, `msg="listener is down: events wait for the fallback scan"`: 1,
+			`msg="listener is connected"`: 1, `msg="listener is down: events are found by polling"`: 1,
 			`msg="listener is still down"`: 9, `msg="listener is back" down_for=10m0s`: 1,
 		} {
 			if n := strings.Count(log.String(), message); n != times {

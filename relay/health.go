@@ -102,7 +102,7 @@ func (m *member) health() Health {
 	case m.config.PollOnly:
 		h.Listener = "off"
 	case o == nil || !o.db.listener.Connected():
-		h.Listener = "not connected: events wait for the fallback scan"
+		h.Listener = "not connected: events are found by polling"
 	}
 	h.Ready = h.Database == "ok" && h.Broker == "ok"
 	return h
