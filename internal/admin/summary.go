@@ -90,13 +90,16 @@ func CompareWorstFirst(a, b Summary) int {
 }
 
 var (
-	// suggestedCommand matches the start of a command that works on an outbox, and the flag if the command has it already.
-	suggestedCommand = regexp.MustCompile(`\boutbox-relay (migrate|status|doctor|list|show|redeliver|discard|pause|resume|prune)\b( --outbox)?`)
+	// suggestedCommand matches the start of a command that works on an outbox, with the flag --outbox if it has one. It also matches text in
+	// double quotes, so that AddOutboxFlag can skip it.
+	suggestedCommand = regexp.MustCompile(`"([^"\\\n]|\\.)*"|` +
+		`\boutbox-relay (migrate|status|doctor|list|show|redeliver|discard|pause|resume|prune)\b( --outbox(=('[^'\n]*'|\\')+)?)?`)
 	// plainOutboxName matches names that need no quotes in a shell, and do not look like a flag.
 	plainOutboxName = regexp.MustCompile(`^\w[\w.-]*$`)
 )
 
-// AddOutboxFlag adds --outbox NAME to each command that text suggests. If name is empty, it returns text unchanged.
+// AddOutboxFlag adds --outbox NAME to each command that text suggests. If name is empty, it returns text unchanged. It skips
+// commands that have the flag, and text in double quotes, such as the reason for a pause. Do not pass it unquoted data of events.
 func AddOutboxFlag(text, name string) string {
 	if name == "" {
 		return text
@@ -105,10 +108,10 @@ func AddOutboxFlag(text, name string) string {
 	if !plainOutboxName.MatchString(name) {
 		flag = " --outbox='" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
-	return suggestedCommand.ReplaceAllStringFunc(text, func(command string) string {
-		if strings.HasSuffix(command, " --outbox") {
-			return command
+	return suggestedCommand.ReplaceAllStringFunc(text, func(match string) string {
+		if strings.HasPrefix(match, `"`) || strings.Contains(match, " --outbox") {
+			return match
 		}
-		return command + flag
+		return match + flag
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"strings"
 
 	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
@@ -92,16 +91,6 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 // errManyOutboxes is the error of a command that works on one outbox, if the user has not chosen one.
 var errManyOutboxes = &UsageError{"the settings describe many outboxes: choose one with --outbox NAME (outbox-relay status lists them)"}
 
-// printForOutbox writes the output of write to w, and adds --outbox to the commands that it suggests. outbox is the value of this flag, or nil.
-func printForOutbox(w io.Writer, outbox *string, write func(io.Writer) error) error {
-	var text strings.Builder
-	if err := write(&text); err != nil {
-		return err
-	}
-	_, err := io.WriteString(w, admin.AddOutboxFlag(text.String(), orEmpty(outbox)))
-	return err
-}
-
 // connect opens a connection for a command that works on one outbox. The caller closes it with connection.Close.
 func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	if d.HasMany() {
@@ -141,7 +130,7 @@ func explainMissingPrivilege(err error, remedy string) error {
 	return err
 }
 
-// DescribeError returns the text of the error of a command. If the command has --outbox, so have the commands that the text suggests.
+// DescribeError returns the text of a command's error. If --outbox was given, it is added to the commands that the text suggests.
 func DescribeError(parsed *kong.Context, err error) string {
 	for _, flag := range parsed.Flags() {
 		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" {

@@ -20,10 +20,10 @@ func (c *ListCommand) listHeld(ctx context.Context, env *Env, o *admin.Outbox) e
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(held)
 	}
-	return printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error { return printHeld(w, held) })
+	return printHeld(env.Stdout, held, orEmpty(c.Outbox))
 }
 
-func printHeld(w io.Writer, held *admin.HeldKeys) error {
+func printHeld(w io.Writer, held *admin.HeldKeys, outbox string) error {
 	if len(held.Keys) == 0 {
 		_, err := fmt.Fprintln(w, "no ordering key waits for a FAILED or DEAD event")
 		return err
@@ -46,13 +46,14 @@ func printHeld(w io.Writer, held *admin.HeldKeys) error {
 	if held.More {
 		fmt.Fprintln(w, "there are more: add a higher --limit")
 	}
-	fmt.Fprintf(w, "to see why an event failed: outbox-relay show %s\n", held.Keys[0].EventID)
+	hints := fmt.Sprintf("to see why an event failed: outbox-relay show %s\n", held.Keys[0].EventID)
 	if firstDeadID == "" {
-		_, err := fmt.Fprintln(w, "FAILED events are tried again by themselves")
-		return err
+		hints += "FAILED events are tried again by themselves"
+	} else {
+		hints += fmt.Sprintf("DEAD events are not tried again. Fix the cause, then: outbox-relay redeliver %s --reason WHY (or give it up: "+
+			"outbox-relay discard %s --reason WHY)", firstDeadID, firstDeadID)
 	}
-	_, err := fmt.Fprintf(w, "DEAD events are not tried again. Fix the cause, then: outbox-relay redeliver %s --reason WHY (or give it up: "+
-		"outbox-relay discard %s --reason WHY)\n", firstDeadID, firstDeadID)
+	_, err := fmt.Fprintln(w, admin.AddOutboxFlag(hints, outbox))
 	return err
 }
 

@@ -66,7 +66,7 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(list)
 	}
-	err = printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error { return printList(w, list) })
+	err = printList(env.Stdout, list, orEmpty(c.Outbox))
 	if err == nil && list.Unordered && c.Since == "" {
 		_, err = fmt.Fprintln(env.Stdout, "some ids are not of version 7, so this list is not in order of time; to see the newest events: --since 10m")
 	}
@@ -76,7 +76,7 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 // maxErrorLength is the maximum number of characters of an error in the printed table.
 const maxErrorLength = 100
 
-func printList(w io.Writer, list *admin.EventPage) error {
+func printList(w io.Writer, list *admin.EventPage, outbox string) error {
 	if len(list.Events) == 0 {
 		_, err := fmt.Fprintln(w, "no such events")
 		return err
@@ -97,7 +97,7 @@ func printList(w io.Writer, list *admin.EventPage) error {
 		_, err = fmt.Fprintf(w, "there are more: add --after %s\n", list.Next)
 	}
 	if err == nil {
-		_, err = fmt.Fprintf(w, "to see all about one of them: outbox-relay show %s\n", list.Events[0].ID)
+		_, err = fmt.Fprintf(w, "to see all about one of them: %s %s\n", admin.AddOutboxFlag("outbox-relay show", outbox), list.Events[0].ID)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -59,9 +60,12 @@ func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(st)
 	}
-	return printForOutbox(env.Stdout, c.Outbox, func(w io.Writer) error {
-		return errors.Join(printStatus(w, c.Schema, st.Status), printProblems(w, st.Problems))
-	})
+	var text strings.Builder
+	if err := errors.Join(printStatus(&text, c.Schema, st.Status), printProblems(&text, st.Problems)); err != nil {
+		return err
+	}
+	_, err = io.WriteString(env.Stdout, admin.AddOutboxFlag(text.String(), orEmpty(c.Outbox)))
+	return err
 }
 
 // fullStatus is the status of an outbox with the problems of its database.
