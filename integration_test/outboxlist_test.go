@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -127,4 +128,18 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	if code := migrate.exitCode(); code != 1 || !strings.Contains(migrate.log.String(), "15 of 21 outboxes not migrated, see above; 6 up to date") {
 		t.Errorf("migrate has ended with exit code %d", code)
 	}
+}
+
+// The test has its own server, because roles belong to the whole server.
+func TestCommandsWorkWithFewConnections(t *testing.T) {
+	t.Parallel()
+	o := newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
+	limited := o.via(o.as("limited", "pg_monitor"), o.amqpURL)
+	o.exec("alter role limited connection limit 3")
+	for i := range 8 {
+		o.exec(fmt.Sprintf("create schema tenant_%d authorization limited", i))
+	}
+	limited.wantOutput([]string{"migrate", "--schema=tenant_*"}, 0, "8 outboxes up to date")
+	o.exec("alter role limited connection limit 0")
+	limited.wantOutput([]string{"status", "--schema=tenant_*"}, 1, "raise the connection limit")
 }

@@ -38,7 +38,7 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 	for i, r := range results {
 		if lock, ok := errors.AsType[*admin.LockError](r.err); ok {
 			printProgress(r.target, "may have to wait, because "+lock.Error())
-			results[i] = visitEach(ctx, r.server, []target{r.target}, migrateOne)[0]
+			results[i] = visitEach(ctx, []target{r.target}, migrateOne)[0]
 		}
 	}
 	return printMigrated(env, results)

@@ -52,7 +52,7 @@ func visitAll[T any](ctx context.Context, d *config.Database, choice *config.Cho
 	for i, s := range servers {
 		goroutines.Go(func() {
 			outboxes := s.outboxes
-			for _, found := range visitEach(ctx, s, s.patterns, findSchemas) {
+			for _, found := range visitEach(ctx, s.patterns, findSchemas) {
 				if found.err != nil {
 					results[i] = append(results[i], visitResult[T]{target: found.target, err: found.err})
 				}
@@ -62,7 +62,7 @@ func visitAll[T any](ctx context.Context, d *config.Database, choice *config.Cho
 					}
 				}
 			}
-			results[i] = append(results[i], visitEach(ctx, s, outboxes, visit)...)
+			results[i] = append(results[i], visitEach(ctx, outboxes, visit)...)
 		})
 	}
 	goroutines.Wait()
@@ -77,40 +77,64 @@ func findSchemas(ctx context.Context, conn *pgx.Conn, pattern target) ([]string,
 	return sql.FindSchemas(ctx, conn, pattern.schema)
 }
 
-// visitEach calls visit for targets of one server, and returns the results in the same order.
-func visitEach[T any](ctx context.Context, s *server, targets []target, visit func(context.Context, *pgx.Conn, target) (T, error)) []visitResult[T] {
+// visitEach calls visit for targets of one server, and returns the results in the same order. If PostgreSQL allows fewer connections than
+// there are workers, those that have a connection do all the work.
+func visitEach[T any](ctx context.Context, targets []target, visit func(context.Context, *pgx.Conn, target) (T, error)) []visitResult[T] {
 	results := make([]visitResult[T], len(targets))
 	queue := make(chan *visitResult[T], len(targets))
 	for i := range targets {
 		results[i].target = targets[i]
 		queue <- &results[i]
 	}
-	close(queue)
 	var workers sync.WaitGroup
 	for range workersPerServer {
-		workers.Go(func() {
-			var conn *pgx.Conn
-			var database config.Source // of conn
-			for r := range queue {
-				if conn != nil && (conn.IsClosed() || database != r.entry.Database) {
-					connection.Close(ctx, conn)
-					conn = nil
-				}
-				if conn == nil {
-					database = r.entry.Database
-					conn, r.err = s.connect(ctx, database)
-				}
-				if r.err == nil {
-					r.value, r.err = visit(ctx, conn, r.target)
-				}
-			}
-			if conn != nil {
-				connection.Close(ctx, conn)
-			}
-		})
+		workers.Go(func() { visitQueued(ctx, queue, visit, false) })
 	}
 	workers.Wait()
+	visitQueued(ctx, queue, visit, true)
 	return results
+}
+
+// visitQueued fills in results from the queue until it is empty, with one connection at a time. If PostgreSQL has no free connection, it
+// leaves the rest to other workers, unless isLastWorker is set.
+func visitQueued[T any](ctx context.Context, queue chan *visitResult[T], visit func(context.Context, *pgx.Conn, target) (T, error), isLastWorker bool) {
+	var conn *pgx.Conn
+	var database config.Source // of conn
+	closeConn := func() {
+		if conn != nil {
+			connection.Close(ctx, conn)
+		}
+	}
+	defer closeConn()
+	for {
+		var r *visitResult[T]
+		select {
+		case r = <-queue:
+		default:
+			return
+		}
+		var err error
+		if conn == nil || conn.IsClosed() || database != r.entry.Database {
+			closeConn()
+			database = r.entry.Database
+			conn, err = r.server.connect(ctx, database)
+		}
+		switch {
+		case err == nil:
+			r.value, r.err = visit(ctx, conn, r.target)
+		case isConnectionLimit(err) && !isLastWorker:
+			queue <- r
+			return
+		default:
+			r.err = connection.ExplainError(err)
+		}
+	}
+}
+
+// isConnectionLimit reports whether err means that the role, the database or the server has no free connection.
+func isConnectionLimit(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pgErr.Code == "53300" // too_many_connections
 }
 
 // server is a PostgreSQL server with outboxes. It remembers failed connections, so that a command does not wait for a timeout once for each
@@ -166,15 +190,15 @@ func (s *server) connect(ctx context.Context, database config.Source) (*pgx.Conn
 	conn, err := connection.Connect(ctx, s.configs[database])
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil {
+	if err == nil || isConnectionLimit(err) {
 		s.timeouts = 0
-		return conn, nil
+		return conn, err
 	}
 	if s.failures[database] == nil && (pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded)) {
 		s.timeouts++
 	}
-	s.failures[database] = connection.ExplainError(err)
-	return nil, s.failures[database]
+	s.failures[database] = err
+	return nil, err
 }
 
 // noOutboxText is the output of a command if the patterns match nothing.
