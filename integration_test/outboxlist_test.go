@@ -122,11 +122,15 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	}
 	o.wantOutput([]string{"doctor", config}, 1, "t.tenant_0, t.tenant_1, t.tenant_2 and 2 more: "+locked, "t.tenant_z: none is connected")
 
-	if _, err := locker.Exec(t.Context(), "commit"); err != nil {
+	// A tenant that is dropped while migrate runs must not come back.
+	if _, err := locker.Exec(t.Context(), "drop schema tenant_4 cascade; commit"); err != nil {
 		t.Fatal(err)
 	}
-	if code := migrate.exitCode(); code != 1 || !strings.Contains(migrate.log.String(), "15 of 21 outboxes not migrated, see above; 6 up to date") {
+	if code := migrate.exitCode(); code != 1 || !strings.Contains(migrate.log.String(), "15 of 20 outboxes not migrated, see above; 5 up to date") {
 		t.Errorf("migrate has ended with exit code %d", code)
+	}
+	if o.count("select count(*) from pg_namespace where nspname = 'tenant_4'") != 0 {
+		t.Error("migrate has created the dropped schema again")
 	}
 }
 

@@ -1,16 +1,21 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
+
+var errSchemaDropped = errors.New("the schema was dropped or renamed")
 
 // runAll migrates all outboxes, and goes on after a failure. Locked outboxes come last, so that the others do not wait for them. A lock is
 // no failure, because another process may be migrating, too.
@@ -24,6 +29,11 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 	}
 	migrateOne := func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
 		defer finished.Add(1)
+		if sql.IsPattern(t.entry.Schema) { // the search may be minutes old, and migrate would create a dropped schema again
+			if found, err := findSchemas(ctx, conn, t); len(found) == 0 {
+				return struct{}{}, cmp.Or(err, errSchemaDropped)
+			}
+		}
 		return struct{}{}, migrate(ctx, conn, t.schema, func(line string) { printProgress(t, line) })
 	}
 	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
@@ -41,6 +51,7 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 			results[i] = visitEach(ctx, []target{r.target}, migrateOne)[0]
 		}
 	}
+	results = slices.DeleteFunc(results, func(r visitResult[struct{}]) bool { return errors.Is(r.err, errSchemaDropped) })
 	return printMigrated(env, results)
 }
 
