@@ -72,6 +72,8 @@ func TestManyOutboxes(t *testing.T) {
 	b.post("pause", url.Values{"reason": {"why"}})
 	wantPath(oddPath + "pauses")
 
+	b.get("../locked/")
+	b.want(200, "table events is locked by pid")
 	b.get("../fine/")
 	b.want(200, "All is well")
 	b.get("events/" + id)

@@ -73,7 +73,7 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	status, err := admin.ReadStatus(ctx, s.opts.DB, s.opts.Schema)
+	status, err := s.readStatus(ctx)
 	var findings []doctor.Finding
 	if err == nil {
 		findings, err = doctor.FindProblems(ctx, s.opts.DB, s.opts.Schema, status.Relays)
@@ -110,6 +110,17 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 		return 1
 	})
 	return &data
+}
+
+// readStatus reads the status of the outbox. If it is one of many, readStatus does not wait for a lock, because the open overviews of two
+// locked outboxes would occupy both connections that the page has for the whole database.
+func (s *server) readStatus(ctx context.Context) (*admin.Status, error) {
+	if s.opts.Outboxes != nil {
+		if err := admin.CheckNotLocked(ctx, s.opts.DB, s.opts.Schema); err != nil {
+			return nil, err
+		}
+	}
+	return admin.ReadStatus(ctx, s.opts.DB, s.opts.Schema)
 }
 
 // setupProblems converts findings about the set-up of the database to problems. It omits problems that known already contains.
