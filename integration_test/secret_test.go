@@ -2,10 +2,39 @@ package integration_test
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
+	"testing"
 )
+
+// The header of a proxy stands for another machine, because tests listen only on the loopback.
+func TestReadinessGivesNoReasonsToStrangers(t *testing.T) {
+	t.Parallel()
+	const token, reason = "the-token-of-viewers", "has no outbox"
+	o := newEmptyOutbox(t, "tenant_*")
+	o.exec("create schema tenant_a")
+	relay := o.relay("--viewer-token=" + token)
+	o.eventually("a local client gets the reason", func() bool {
+		_, body := relay.answer("/readyz")
+		return strings.Contains(body, reason)
+	})
+	for _, sent := range []string{"", "wrong", token} {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+relay.httpAddr+"/readyz", nil)
+		must(t, err)
+		request.Header, request.Close = http.Header{"X-Forwarded-For": {"192.0.2.1"}, "Authorization": {"Bearer " + sent}}, true
+		response, err := http.DefaultClient.Do(request)
+		must(t, err)
+		body, err := io.ReadAll(response.Body)
+		must(t, err)
+		must(t, response.Body.Close())
+		if response.StatusCode != http.StatusServiceUnavailable || strings.Contains(string(body), "tenant_a") != (sent == token) {
+			t.Errorf("with token %q: %d %s", sent, response.StatusCode, body)
+		}
+	}
+}
 
 // tellAll has a process that still lives say once more what it has to say.
 func (p *process) tellAll() {

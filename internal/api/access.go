@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +32,13 @@ func (s *server) requireAccess(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// IsTrusted reports whether a request contains one of the tokens, or comes from a user of this machine. listenAddr is the address on which
+// the server listens.
+func IsTrusted(r *http.Request, listenAddr string, tokens ...string) bool {
+	isLocal := IsLoopback(listenAddr) && IsLoopback(r.Host) && !IsProxied(r)
+	return isLocal || slices.ContainsFunc(tokens, func(token string) bool { return hasToken(r, token) })
 }
 
 // IsLoopback reports whether host, which may include a port, is localhost or a loopback address. Only this machine can connect to these.

@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/outbox-relay/outbox-relay/internal/api"
+	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/relay"
 )
 
@@ -19,28 +21,21 @@ import (
 type monitor struct {
 	registry *prometheus.Registry
 	relay    *relay.Relay
-	pprof    bool // whether to serve Go's profiles under /debug/pprof/
+	settings *config.Relay
 }
 
 // serve handles HTTP requests on socket until ctx is done. It passes requests for the API and the operations page to operatorHandler.
 func (m *monitor) serve(ctx context.Context, socket net.Listener, operatorHandler http.Handler, log *slog.Logger) {
 	mux := http.NewServeMux()
 	mux.Handle("/", operatorHandler)
-	if m.pprof {
+	if m.settings.Pprof {
 		handleProfiles(mux)
 	}
 	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
 		EnableOpenMetrics: true, // because the older format has no exemplars
 	}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok\n")) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		r := m.relay.Health()
-		w.Header().Set("Content-Type", "application/json")
-		if !r.Ready {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-		_ = json.NewEncoder(w).Encode(r)
-	})
+	mux.HandleFunc("GET /readyz", m.serveReadiness)
 	server := &http.Server{
 		Handler: mux, MaxHeaderBytes: 64 << 10,
 		// ReadTimeout limits the time for the whole request, and for the next one on the same connection. It does not limit the time to answer.
@@ -57,4 +52,19 @@ func (m *monitor) serve(ctx context.Context, socket net.Listener, operatorHandle
 	if !stop() {
 		<-stopped
 	}
+}
+
+// serveReadiness answers /readyz. Only trusted clients get the reasons, because errors name hosts and users, and PostgreSQL's may quote an
+// event.
+func (m *monitor) serveReadiness(w http.ResponseWriter, r *http.Request) {
+	health := m.relay.Health()
+	var body any = health
+	if !api.IsTrusted(r, m.settings.HTTPAddr, m.settings.APIToken, m.settings.ViewerToken) {
+		body = map[string]any{"ready": health.Ready, "details": "need the header Authorization: Bearer TOKEN"}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if !health.Ready {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_ = json.NewEncoder(w).Encode(body)
 }

@@ -58,7 +58,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 			return fmt.Errorf("listening on --http-addr (OUTBOX_HTTP_ADDR) %s (does another relay use it?): %w", c.HTTPAddr, err)
 		}
 		httpLog := componentLogger(log, "http")
-		mon := &monitor{registry: registry, relay: r, pprof: c.Pprof}
+		mon := &monitor{registry: registry, relay: r, settings: &c.Relay}
 		handler, closePool, err := c.newOperatorHandler(ctx, relayConfig, mon, httpLog)
 		if err != nil {
 			return err
