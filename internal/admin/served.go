@@ -24,7 +24,7 @@ type ServedOutbox struct {
 	DatabaseProblem, BrokerProblem, ListenerProblem string
 }
 
-// Directory gives the HTTP API and the operations page access to the many outboxes of a running relay. It keeps nothing for each outbox.
+// Directory gives the HTTP API and the operations page access to the many outboxes of a running relay. It has no state per outbox.
 // Several goroutines may use it.
 type Directory struct {
 	List    func() []ServedOutbox // returns the current outboxes, without asking a server
@@ -43,8 +43,8 @@ func (d *Directory) Find(name string) (ServedOutbox, bool) {
 	return ServedOutbox{}, false
 }
 
-// Summarize returns a summary of each outbox, the worst first. Calls at the same time share one result, which they must not change. So
-// Summarize uses one connection of each database.
+// Summarize returns a summary of each outbox, the worst first. Concurrent calls share one result, so that together they use only one
+// connection to each database. Callers must not change the result.
 func (d *Directory) Summarize(ctx context.Context) []Summary {
 	result, _, _ := d.reads.Do("", func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.Timeout)
@@ -85,7 +85,7 @@ func (o *ServedOutbox) summarizeOutages() Summary {
 
 // readDatabase adds the counts to the summaries of one database.
 func (d *Directory) readDatabase(ctx context.Context, db Querier, summaries []*Summary) {
-	var databaseErr error // an error that is not about one outbox, so that the others need not be tried
+	var databaseErr error // set if the whole database fails; the remaining outboxes are then skipped
 	read := func(s *Summary) error {
 		if databaseErr != nil {
 			return databaseErr
@@ -140,8 +140,8 @@ type LockError struct {
 
 func (e *LockError) Error() string { return "table " + e.Table + " is locked by " + e.Holder }
 
-// CheckNotLocked returns a *LockError if readers of the outbox would have to wait. It does not wait for that lock itself. A timeout would
-// not do for a list of outboxes, because one transaction may have locked hundreds.
+// CheckNotLocked returns a *LockError at once if readers of the outbox would have to wait for a lock. Waiting with a timeout instead would
+// take too long, because one transaction may have locked hundreds of outboxes.
 func CheckNotLocked(ctx context.Context, db Querier, schema string) error {
 	row := db.QueryRow(ctx, sql.ForDatabase().FindLock, pgx.QueryExecModeExec, pgx.StrictNamedArgs{"schema": schema})
 	var lock LockError

@@ -17,8 +17,8 @@ import (
 
 var errSchemaDropped = errors.New("the schema was dropped or renamed")
 
-// runAll migrates all outboxes, and goes on after a failure. Locked outboxes come last, so that the others do not wait for them. A lock is
-// no failure, because another process may be migrating, too.
+// runAll migrates all outboxes, and goes on after a failure. Locked outboxes come last, so that the others do not wait for them. runAll
+// then waits for their locks, because the holder may be another migration.
 func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 	var output sync.Mutex
 	var finished atomic.Int64

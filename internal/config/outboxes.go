@@ -13,8 +13,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Entry is an item of the list "outboxes" in the config file. It describes one outbox, or many if its schema is a pattern. Database and
-// Schema contain the general settings if the file has none for the entry. Other fields are zero in that case.
+// Entry is an item of the list "outboxes" in the config file. It describes one outbox, or many if its schema is a pattern. If the item
+// leaves out Database or Schema, the field contains the general setting. Other fields that it leaves out are zero.
 type Entry struct {
 	Name         string
 	Schema       string

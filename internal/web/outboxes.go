@@ -35,7 +35,8 @@ func (s *server) outboxes(r *http.Request) (any, error) {
 	return data, nil
 }
 
-// serveOutbox passes a request to the views of the outbox in its path. They exist only for this request, so that outboxes need no memory.
+// serveOutbox passes a request to the views of the outbox in its path. It creates the handlers for each request, because outboxes come
+// and go.
 func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 	o, ok := s.opts.Outboxes.Find(r.PathValue("outbox"))
 	if !ok {
