@@ -1,6 +1,7 @@
 package inbox_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -308,8 +309,8 @@ func TestStopWhileDeclareWaitsForRabbitMQ(t *testing.T) {
 	o := env.options()
 	o.Declare = func(channel *amqp.Channel) error {
 		stop()
-		<-channel.NotifyClose(make(chan *amqp.Error, 1)) // like a call that gets no answer, while heartbeats still arrive
-		return amqp.ErrClosed
+		closed := channel.NotifyClose(make(chan *amqp.Error, 1))
+		return cmp.Or(<-closed, amqp.ErrClosed) // like a call that gets no answer, while heartbeats still arrive
 	}
 	if err := stacktest.Await(t, env.runForError(ctx, o), "the end of Run"); err != nil {
 		t.Error(err)
