@@ -20,8 +20,9 @@ const (
 	// shortest wait of the back-off.
 	pollInterval = time.Millisecond
 	// A busy relay that gets only a part of the events polls less often, so that several relays together poll about as often as one.
-	// maxPollDelay limits the time that it adds to pollInterval.
-	maxPollDelay = 4 * time.Millisecond
+	// It skips up to maxSkippedPolls after each poll. They count as long as that one took, but together at most maxPollDelay.
+	maxSkippedPolls = 4
+	maxPollDelay    = 20 * time.Millisecond
 	// A relay that polls often searches only shortLookAhead ahead for due events. Otherwise each poll would read all index entries of a
 	// crowd that an open transaction has scheduled.
 	shortLookAhead = 200 * time.Millisecond
@@ -62,7 +63,7 @@ type schedule struct {
 	events         int                   // number of events found since the rate was last measured
 	rateMeasuredAt time.Time             // when the rate was last measured
 	measuredState  scanner.DatabaseState // the result of the poll at that time
-	pollDelay      time.Duration         // added to pollInterval, because this relay gets few events
+	skippedPolls   float64               // number of polls to leave out after each one, because this relay gets few events
 }
 
 // fullScanDue reports whether the next poll has to be a full scan.
@@ -117,18 +118,18 @@ func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state sc
 	switch {
 	case claim.More:
 		s.setBusy(true)
-		s.pollDelay = 0
+		s.skippedPolls = 0
 	case elapsed < minRateInterval:
 		return
 	default:
 		events := max(s.events, estimateCommits(s.measuredState, state))
-		s.pollDelay = min(pollInterval*time.Duration(events-s.events)/time.Duration(max(s.events, 1)), maxPollDelay)
+		s.skippedPolls = min(float64(events-s.events)/float64(max(s.events, 1)), maxSkippedPolls)
 		rate := float64(events) / elapsed.Seconds()
 		s.averageRate += (rate - s.averageRate) * min(elapsed.Seconds(), 1)
 		hasHighRate := rate > busyRate || s.busy && rate > quietRate
 		mustPoll := startedAt.Before(s.busyUntil) && s.averageRate >= minPollingRate
 		if mustPoll && !hasHighRate {
-			s.pollDelay = maxPollDelay
+			s.skippedPolls = maxSkippedPolls
 		}
 		s.setBusy(hasHighRate || mustPoll)
 	}
@@ -158,7 +159,9 @@ func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.Da
 	case claim.More: // more events are waiting
 		return 0, false
 	case s.busy:
-		wait = max(pollInterval+s.pollDelay-now.Sub(s.polledAt), minPollPause)
+		took := now.Sub(s.polledAt)
+		delay := time.Duration(s.skippedPolls * float64(max(took, pollInterval)))
+		wait = max(pollInterval-took, minPollPause) + min(delay, maxPollDelay)
 	case writersNotify && state.Xmin >= firstNotifyingXID: // all transactions that are open will notify the relay of their events
 		wait, sleep = s.scanInterval, true
 		s.resetBackoff()

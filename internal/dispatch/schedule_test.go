@@ -198,3 +198,14 @@ func TestBusyDependsOnTheWholeOutbox(t *testing.T) {
 		}
 	}
 }
+
+// On a loaded server, several relays would otherwise all poll without a pause.
+func TestSkippedPollsCountAsLongAsARealOne(t *testing.T) {
+	now := time.Now()
+	s := &schedule{listener: &fakeListener{}, nextFullScan: now.Add(time.Hour), polledAt: now, busy: true, skippedPolls: 3}
+	for took, want := range map[time.Duration]time.Duration{4 * time.Millisecond: 12 * time.Millisecond, time.Second: maxPollDelay} {
+		if wait, _ := s.nextWait(now.Add(took), claimed(1), scanner.DatabaseState{}); wait != want+minPollPause {
+			t.Errorf("waits %s after a poll of %s, want about %s", wait, took, want)
+		}
+	}
+}
