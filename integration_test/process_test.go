@@ -206,6 +206,9 @@ func (p *process) signal(s os.Signal) {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		p.tb.Fatal(err)
 	}
+	if s == syscall.SIGSTOP {
+		stack.AwaitSuspended(p.cmd.Process.Pid)
+	}
 }
 
 // kill ends it with SIGKILL.

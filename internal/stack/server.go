@@ -229,10 +229,16 @@ func (s *Server) signal(sig syscall.Signal, list func(pid int) []int) error {
 // a lock of a process that was killed, and PostgreSQL then refuses to start.
 func suspendedTree(pid int) []int {
 	_ = syscall.Kill(pid, syscall.SIGSTOP)
-	for isAlive(pid) && !isSuspended(pid) { // because the signal takes effect only after a moment
+	AwaitSuspended(pid)
+	return processTree(pid)
+}
+
+// AwaitSuspended waits until a process that was sent SIGSTOP is suspended or has ended. On a busy machine its threads can go on for many
+// milliseconds after the signal.
+func AwaitSuspended(pid int) {
+	for isAlive(pid) && !isSuspended(pid) {
 		time.Sleep(time.Millisecond)
 	}
-	return processTree(pid)
 }
 
 // awaitExit waits until the processes have ended. They end by themselves after the main process: PostgreSQL's backends notice that their

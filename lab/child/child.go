@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
 )
 
 // stopTimeout is the time after which Stop kills the process.
@@ -103,8 +105,14 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Freeze suspends the process with SIGSTOP.
-func (p *Process) Freeze() error { return p.signal(syscall.SIGSTOP) }
+// Freeze suspends the process with SIGSTOP, and waits until that has taken effect.
+func (p *Process) Freeze() error {
+	if err := p.signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	stack.AwaitSuspended(p.cmd.Process.Pid)
+	return nil
+}
 
 // Thaw resumes the process after Freeze.
 func (p *Process) Thaw() error { return p.signal(syscall.SIGCONT) }
