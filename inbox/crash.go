@@ -60,7 +60,8 @@ func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry
 	if err != nil { // a successful attempt deletes its row itself
 		ctx, cancel := c.withTimeout(sessionCtx)
 		defer cancel()
-		// If this fails, the next attempt deletes the row. Another process would handle the event alone, which does no harm.
+		// The error can be ignored, because the next attempt deletes the row. At worst another process takes the row for a sign of a
+		// crash, and handles no other event at the same time as this one.
 		_ = c.call(ctx, nil, "end_attempt($1, $2)", c.opts.Name, m.EventID)
 	}
 	return outcome, err

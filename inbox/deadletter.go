@@ -28,7 +28,8 @@ func (s *session) giveUp(sessionCtx context.Context, m *Message, failure error, 
 			log.Error("event given up, but not accepted by the dead-letter exchange, will retry", "error", err)
 		}
 		if errors.Is(failure, errAbandoned) && s.areAllWorkersAbandoned() {
-			s.end(errAbandoned) // only after the dead letter was tried, so that the next process does not hang on the same event
+			// Stop only after trying to dead-letter the event. Otherwise the restarted consumer would hang on it again.
+			s.end(errAbandoned)
 		}
 		if err == nil || sessionCtx.Err() != nil {
 			return

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// The header of a proxy stands for another machine, because tests listen only on the loopback.
+// Tests listen only on loopback, so this one simulates a remote client with the header X-Forwarded-For.
 func TestReadinessGivesNoReasonsToStrangers(t *testing.T) {
 	t.Parallel()
 	const token, reason = "the-token-of-viewers", "has no outbox"

@@ -45,7 +45,7 @@ type DatabaseState struct {
 	MayHaveLostWrites bool // whether this is the first claim after the start, a crash of the server or a fail-over; if so, call Sweep
 
 	Xmax             uint64 // one more than the highest id of a transaction that has ended, on the whole server
-	OpenTransactions int    // number of transactions that have written and not ended, on the whole server
+	OpenTransactions int    // number of open write transactions on the whole server
 	LastSequence     int64  // the highest sequence number that was assigned, also by open transactions
 }
 

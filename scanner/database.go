@@ -141,8 +141,8 @@ func (d *Database) useAny(ctx context.Context, use func(*pgx.Conn) error) error 
 // useConn calls use with conn. If conn is lost, it resets the pool, because the other connections are probably lost, too, and each would
 // make another statement fail.
 //
-// A long silence counts as a loss, unless outboxes share the pool. There, one slow statement would make PostgreSQL plan the statements of
-// all outboxes again. And by then each other connection was either used or closed, except for pinned ones whose outboxes are all idle.
+// A statement that times out after a long wait also resets the pool, unless outboxes share it. Otherwise one slow statement would make
+// PostgreSQL plan the statements of all outboxes again.
 func (d *Database) useConn(ctx context.Context, conn *pgx.Conn, use func(*pgx.Conn) error) error {
 	began := time.Now()
 	err := use(conn)
@@ -164,7 +164,7 @@ func (d *Database) Notify(ctx context.Context, channel, payload string) error {
 	return nil
 }
 
-// CountWaitingCommits returns the number of transactions on the server that wait, because only one that notifies can commit at a time.
+// CountWaitingCommits returns the number of transactions on the server that wait for the lock that NOTIFY takes at commit.
 func (d *Database) CountWaitingCommits(ctx context.Context) (waiting int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()

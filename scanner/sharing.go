@@ -27,8 +27,8 @@ const (
 
 // sharing divides a connection pool between outboxes, so that those in trouble can't use it up. Any goroutine may use it.
 type sharing struct {
-	pins        *pins     // for healthy outboxes: up to half of the pool
-	slowConns   semaphore // for outboxes with a backlog or a locked table: the other half, except one that replaces an occupied pinned connection
+	pins        *pins     // connections that are reserved for healthy outboxes: up to half of the pool
+	slowConns   semaphore // limits outboxes with a backlog or a locked table to the other half, minus one spare connection
 	lockedConns semaphore // the part of slowConns that outboxes with a locked table may use: a quarter of the pool
 
 	failedConnect atomic.Pointer[failure] // the last attempt to connect that failed; nil if there was none
@@ -44,7 +44,7 @@ type usage struct {
 	conns      semaphore
 	pinned     *pinnedConn
 	hasBacklog atomic.Bool // whether claims reach their limit
-	isLocked   atomic.Bool // whether a statement has found a table locked, and neither it nor a claim has succeeded since
+	isLocked   atomic.Bool // set after a lock timeout; cleared when the retry or any claim succeeds
 }
 
 // semaphore contains a value for each connection that is in use.

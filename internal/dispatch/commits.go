@@ -9,13 +9,13 @@ import (
 )
 
 // Transactions that notify commit one at a time. If a commit takes 4 ms, as with a synchronous standby or a network disk, all writers
-// together reach 250 commits a second, and so never busyRate. So the relay also becomes busy if it sees that commits wait for each other.
+// together reach 250 commits a second, which is below busyRate. So the relay also polls if it sees that commits wait for each other.
 const (
 	// At least minWaitingCommits have to wait in each of commitChecks checks, so that a short stall of the disk does not count.
 	minWaitingCommits   = 2
 	commitChecks        = 4
 	commitCheckInterval = 100 * time.Millisecond
-	// Reading pg_locks is slow if there are many locks. So the next checks begin only after commitCheckPauseFactor times as long as one took.
+	// Reading pg_locks is slow if there are many locks. So the pause after a negative check is this multiple of its duration.
 	commitCheckPauseFactor = 200
 	// minPollingRate is the number of events a second below which the relay sleeps even if commits wait. Otherwise hundreds of outboxes
 	// with few events would all poll.

@@ -73,7 +73,7 @@ type Table struct {
 	Prune func(ctx context.Context) (pruned scanner.PruneResult, wait time.Duration, err error)
 	// SaveReport saves the relay's report about itself, which `outbox-relay status` prints.
 	SaveReport func(ctx context.Context, report event.Report) error
-	// CountWaitingCommits returns the number of transactions that wait, because only one that notifies can commit at a time.
+	// CountWaitingCommits returns the number of transactions that wait for the lock that NOTIFY takes at commit.
 	CountWaitingCommits func(ctx context.Context) (int, error)
 }
 

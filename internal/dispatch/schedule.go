@@ -20,7 +20,7 @@ const (
 	// shortest wait of the back-off.
 	pollInterval = time.Millisecond
 	// A busy relay that gets only a part of the events polls less often, so that several relays together poll about as often as one.
-	// It skips up to maxSkippedPolls after each poll. They count as long as that one took, but together at most maxPollDelay.
+	// After each poll it pauses for up to maxSkippedPolls times the poll's duration, but at most for maxPollDelay.
 	maxSkippedPolls = 4
 	maxPollDelay    = 20 * time.Millisecond
 	// A relay that polls often searches only shortLookAhead ahead for due events. Otherwise each poll would read all index entries of a
@@ -58,7 +58,7 @@ type schedule struct {
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
 
 	busy           bool                  // whether the relay polls all the time, because there are many events
-	busyUntil      time.Time             // until then minPollingRate is enough to be busy, because notifications have slowed the writers down
+	busyUntil      time.Time             // until this time the relay keeps polling at rates down to minPollingRate (commits.go)
 	averageRate    float64               // events a second, averaged over about a second
 	events         int                   // number of events found since the rate was last measured
 	rateMeasuredAt time.Time             // when the rate was last measured

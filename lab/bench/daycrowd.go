@@ -20,7 +20,7 @@ const (
 // crowdResult is the result of a measurement with a crowd.
 type crowdResult struct {
 	before, during streamResult // live events before the crowd's first event arrived, and from then on
-	afterCommit    streamResult // like during, but without the time that the writers waited for their transactions
+	afterCommit    streamResult // the events of the field during, timed from the end of their commit
 	rate           float64      // events of the crowd per second
 	behind         int          // events of the crowd that had not arrived at the end
 }
