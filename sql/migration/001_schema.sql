@@ -1,4 +1,10 @@
 -- The whole schema, in five parts: events, order, operators, relays, inbox.
+--
+-- Three rules keep a caller's code from running with the rights of another role. sql/privileges_test.go checks them:
+--   - A function sets its search_path if it is SECURITY DEFINER, or if it declares a variable. PL/pgSQL keeps the type that it has found at
+--     the first call in a session, and that could be a temporary domain of the caller.
+--   - A call of one of these functions passes the exact types, so that no overload in the schema fits better.
+--   - A SECURITY DEFINER function is revoked from PUBLIC.
 
 -- The version is a view and not a row, so that a dump without data contains it, and it remains when tests empty all tables. Each later
 -- migration replaces the view. It raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
@@ -256,17 +262,16 @@ create function {{.schema}}.enqueue(
 ) returns uuid
 language plpgsql
 as $$
-declare
-  event_id pg_catalog.uuid := coalesce(id, {{.schema}}.uuid_v7());
 begin
+  enqueue.id := coalesce(enqueue.id, {{.schema}}.uuid_v7());
   insert into {{.schema}}.events
     (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key, bulk,
      payload_bytes, properties, mandatory)
   values
-    (event_id, enqueue.aggregate_type, enqueue.aggregate_id, enqueue.event_type, enqueue.payload, enqueue.headers,
+    (enqueue.id, enqueue.aggregate_type, enqueue.aggregate_id, enqueue.event_type, enqueue.payload, enqueue.headers,
      enqueue.routing_key, enqueue.exchange, coalesce(enqueue.available_at, pg_catalog.now()), enqueue.content_type, enqueue.ordering_key,
      enqueue.bulk, enqueue.payload_bytes, enqueue.properties, enqueue.mandatory);
-  return event_id;
+  return enqueue.id;
 end $$;
 
 -- Cancels a scheduled event in the caller's transaction. The result is one of these:
@@ -298,7 +303,7 @@ begin
   end if;
   -- An event that was due a moment after its insert holds the later ones of its key even before its time.
   if locked.ordering_key <> '' and locked.ordered_from is null then
-    is_first := cancel.id = (select next.id from {{.schema}}.next_of_key(locked.ordering_key, locked_at, at_most => 1) next);
+    is_first := cancel.id = (select next.id from {{.schema}}.next_of_key(locked.ordering_key::text, locked_at, at_most => 1) next);
   end if;
   update only {{.schema}}.events e
   set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = locked_at,
@@ -387,7 +392,7 @@ begin
     -- An event lies before the bookmark of its key if somebody has set the sequence back. Then all events wait for the next release,
     -- which searches without the bookmark.
     delete from {{.schema}}.bookmarks where ordering_key = any (array(
-      select e.ordering_key::text from only {{.schema}}.events e cross join {{.schema}}.search_start(e.ordering_key) start
+      select e.ordering_key::text from only {{.schema}}.events e cross join {{.schema}}.search_start(e.ordering_key::text) start
       where e.id = any (waiting)
         and case when e.ordered_from is null then e.sequence < start.sequence
                  else (e.ordered_from, e.sequence) < (start.timed_from, start.timed_sequence) end));
@@ -531,7 +536,7 @@ comment on column {{.schema}}.audit.queue is 'the only queue that the events wer
 -- first remaining entry shows how many were dropped. During an outage an event may be handed back many times (outcome unsent or unknown).
 -- Such repetitions become one entry, with their number in "times" and the time of the first one in "since".
 create function {{.schema}}.extend_timeline(timeline jsonb, entry jsonb) returns jsonb
-language plpgsql immutable parallel safe
+language plpgsql immutable parallel safe set search_path = pg_catalog, pg_temp
 as $$
 declare
   last jsonb := timeline->-1;

@@ -15,7 +15,7 @@ from (select
       from first_given first
       cross join lateral (
         select coalesce(min(next.sequence), 9223372036854775807) as sequence
-        from {{.schema}}.next_of_key(first.ordering_key, statement_timestamp()) next
+        from {{.schema}}.next_of_key(first.ordering_key::text, statement_timestamp()) next
         where next.waits_for = 'operator' and next.id not in (select given.id from given)) other_dead
       cross join lateral (
         select from only {{.schema}}.events later

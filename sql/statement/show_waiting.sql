@@ -10,6 +10,6 @@ select earlier.id as earlier_id, earlier.status as earlier_status,
        case when (first.status in ('FAILED', 'DEAD') or first.waits_for = 'resume') and not first.skipped then {{template "count_waiting.sql" .}}
             else 0 end as waiting_events
 from only {{.schema}}.events first
-left join lateral (select * from {{.schema}}.next_of_key(first.ordering_key, statement_timestamp()) order by sequence limit 1) earlier
+left join lateral (select * from {{.schema}}.next_of_key(first.ordering_key::text, statement_timestamp()) order by sequence limit 1) earlier
   on first.waits_for = 'key' and earlier.id <> first.id
 where first.id = @event_id::uuid
