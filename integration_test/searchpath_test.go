@@ -6,12 +6,15 @@ import (
 )
 
 // shadows makes, for each of PostgreSQL's functions and operators that PL/pgSQL can imitate, one of the same name and types that fails.
-// They stand for the functions of compatibility extensions, whose schema has to come before pg_catalog.
+// They stand for the functions of compatibility extensions, whose schema has to come before pg_catalog. A few others fit better than
+// PostgreSQL's own, so they would be chosen wherever their schema is in the search_path.
 const shadows = `
 set check_function_bodies = off;
 create schema compat;
 create function compat.make_interval(secs text) returns text language sql as 'select secs';
 create function compat.date_part(text, text) returns text language sql as 'select $1';
+create function compat.cardinality(tid[]) returns int language plpgsql as $$ begin raise 'an overload of the search_path was called'; end $$;
+create function compat.unnest(text[]) returns setof text language plpgsql as $$ begin raise 'an overload of the search_path was called'; end $$;
 do $do$
 declare
   f record;
@@ -53,17 +56,16 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 	}
 	o.exec("do $$ begin execute format('alter database %I set search_path = compat, pg_catalog, public', current_database()); end $$")
 	o = o.via(shadowed, o.amqpURL)
-	works := func(args ...string) string {
+	works := func(o *outbox, args ...string) {
 		t.Helper()
-		code, said := o.run(args...)
-		if code != 0 || strings.Contains(said, "search_path") {
+		if code, said := o.run(args...); code != 0 || strings.Contains(said, "search_path") {
 			t.Errorf("%s: exit code %d\n%s", strings.Join(args, " "), code, said)
 		}
-		return said
 	}
-	works("migrate")
+	pooled := o.behindPooler(o.databaseURL)
+	works(pooled, "migrate")
 	c := o.consume("order.*")
-	for name, through := range map[string]*outbox{"direct": o, "pooled": o.behindPooler(o.databaseURL)} {
+	for name, through := range map[string]*outbox{"direct": o, "pooled": pooled} {
 		t.Run(name, func(t *testing.T) {
 			o.exec("truncate outbox.events")
 			before := c.events()
@@ -90,16 +92,21 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 			o.eventually("the fourth has failed", func() bool {
 				return o.count("select count(*) from outbox.events where status = 'PUBLISHED' or status = 'FAILED'") == 4
 			})
+			for _, path := range []string{"/api/status", "/api/events", "/ui/", "/ui/failures"} {
+				if status, said := relay.answer(path); status != 200 || strings.Contains(said, "search_path") {
+					t.Errorf("%s: %d %s", path, status, said)
+				}
+			}
 			relay.stop()
 			if said := relay.log.String(); strings.Contains(said, "search_path") {
 				t.Error(said)
 			}
+			works(through, "status")
+			works(through, "list")
+			works(through, append([]string{"doctor"}, o.flags()...)...)
+			works(through, "enqueue", "--aggregate-type=order", "--aggregate-id=1", "--event-type=order.placed", "--payload={}")
+			works(through, "redeliver", "--status=FAILED", "--reason=test", "--yes")
+			works(through, "prune", "--older-than=0s")
 		})
 	}
-	works("status")
-	works("list")
-	works(append([]string{"doctor"}, o.flags()...)...)
-	works("enqueue", "--aggregate-type=order", "--aggregate-id=1", "--event-type=order.placed", "--payload={}")
-	works("redeliver", "--status=FAILED", "--reason=test", "--yes")
-	works("prune", "--older-than=1h")
 }

@@ -65,23 +65,13 @@ func (c *setupCheck) jobs(interval time.Duration, gates *dispatch.IdleGates) []p
 	return []periodic.Job{setup, sequence}
 }
 
-// withDatabase calls check with a connection, and returns its error.
-func (c *setupCheck) withDatabase(ctx context.Context, check func(doctor.Database) error) error {
-	return c.scanner.Use(ctx, func(conn *pgx.Conn) error {
-		if c.db.pool.BehindPooler() {
-			return check(conn)
-		}
-		return check(doctor.Direct{Database: conn})
-	})
-}
-
 // checkSequence checks once that the sequence is ahead of the existing events.
 func (c *setupCheck) checkSequence(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 	defer cancel()
 	var f doctor.Finding
-	err := c.withDatabase(ctx, func(db doctor.Database) (err error) {
-		f, err = c.sequence.Run(ctx, db, c.schema)
+	err := c.scanner.Use(ctx, func(conn *pgx.Conn) (err error) {
+		f, err = c.sequence.Run(ctx, conn, c.schema)
 		return err
 	})
 	if err != nil {
@@ -97,8 +87,8 @@ func (c *setupCheck) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 	defer cancel()
 	var findings []doctor.Finding
-	err := c.withDatabase(ctx, func(db doctor.Database) (err error) {
-		findings, err = doctor.CheckSetup(ctx, db, c.schema, c.db.listener != nil)
+	err := c.scanner.Use(ctx, func(conn *pgx.Conn) (err error) {
+		findings, err = doctor.CheckSetup(ctx, conn, c.schema, c.db.listener != nil)
 		return err
 	})
 	if err != nil {

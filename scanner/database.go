@@ -30,7 +30,6 @@ type Database struct {
 	resets   atomic.Int64 // number of calls of resetPool
 
 	lockTimeout      time.Duration // how long a statement waits for another session's lock
-	maxDescribed     int           // number of descriptions of statements that pgx caches for a connection
 	localSettingsSQL string        // a statement that applies the session's settings to the current transaction only
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
@@ -55,14 +54,13 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, opts Database
 	if opts.ManyOutboxes {
 		d.sharing, d.lockTimeout = newSharing(poolConfig), sharedLockTimeout
 	}
-	d.maxDescribed = poolConfig.ConnConfig.DescriptionCacheCapacity
 	d.localSettingsSQL = localSettingsSQL(d.lockTimeout)
 	// Do not ping the server before each statement, because that would double the number of round trips.
 	poolConfig.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 	beforeConnect := poolConfig.BeforeConnect
 	poolConfig.BeforeConnect = func(ctx context.Context, connConfig *pgx.ConnConfig) error {
 		if d.behindPooler.Load() { // which does not support prepared statements
-			connConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+			connConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 		}
 		if beforeConnect != nil {
 			return beforeConnect(ctx, connConfig)
@@ -85,9 +83,6 @@ func poolSize(config *pgxpool.Config, cpus int) int32 {
 	}
 	return max(config.MaxConns, MinConns)
 }
-
-// BehindPooler reports whether the connections so far have led through a pooler in transaction mode.
-func (d *Database) BehindPooler() bool { return d.behindPooler.Load() }
 
 // Close closes the connection pool. No statement may be running.
 func (d *Database) Close() {
@@ -169,10 +164,8 @@ func (d *Database) CountWaitingCommits(ctx context.Context) (waiting int, err er
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	err = d.Use(ctx, func(conn *pgx.Conn) error {
-		return d.queryOn(ctx, conn, sql.ForDatabase().CountWaitingCommits, nil, func(rows pgx.Rows) (err error) {
-			waiting, err = pgx.CollectOneRow(rows, pgx.RowTo[int])
-			return err
-		})
+		waiting, err = sql.QueryOne(ctx, conn, sql.ForDatabase().CountWaitingCommits, nil, pgx.RowTo[int])
+		return err
 	})
 	if err != nil {
 		return 0, fmt.Errorf("reading pg_locks: %w", err)

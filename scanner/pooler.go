@@ -5,36 +5,58 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// queryBehindPooler executes a statement. It also applies sessionSettings, in the same transaction and the same round trip.
-func (d *Database) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) error {
-	// If a statement is new or has failed, pgx first has it described in a transaction without the settings, and so without a lock timeout.
-	described := d.describedStatements(conn)
-	if !described[text] {
-		if err := d.checkTableLocks(ctx, conn, text); err != nil {
+// queryBehindPooler executes a statement. It also applies the session's settings, in the same transaction and the same round trip.
+func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
+	cached, _ := s.descriptions.Load(text)
+	description, ok := cached.(*pgconn.StatementDescription)
+	if !ok {
+		if description, err = s.db.describe(ctx, conn, text); err != nil {
 			return err
 		}
+		s.descriptions.Store(text, description)
 	}
-	batch := &pgx.Batch{}
-	batch.Queue("set transaction_isolation = 'read committed'") // must be the first statement; set_config can't set this
-	batch.Queue(d.localSettingsSQL)
-	batch.Queue(text, values...).Query(func(rows pgx.Rows) error { return readAndClose(rows, read) })
-	err := conn.SendBatch(ctx, batch).Close()
-	described[text] = err == nil
+	var params pgx.ExtendedQueryBuilder
+	if err := params.Build(conn.TypeMap(), description, values); err != nil {
+		return err
+	}
+	batch := &pgconn.Batch{}
+	batch.ExecParams("set transaction_isolation = 'read committed'", nil, nil, nil, nil) // must be the first statement; set_config can't set this
+	batch.ExecParams(s.db.localSettingsSQL, nil, nil, nil, nil)
+	batch.ExecParams(text, params.ParamValues, description.ParamOIDs, params.ParamFormats, params.ResultFormats)
+	results := conn.PgConn().ExecBatch(ctx, batch)
+	for i := 0; results.NextResult(); i++ {
+		if i == 2 {
+			err = readAndClose(pgx.RowsFromResultReader(conn.TypeMap(), results.ResultReader()), read)
+		} else {
+			_, _ = results.ResultReader().Close() // results.Close returns the error
+		}
+	}
+	if err = cmp.Or(results.Close(), err); err != nil {
+		s.descriptions.Delete(text) // a migration may have changed the types
+	}
 	return err
 }
 
-// describedStatements returns the set of statements whose descriptions pgx has cached for conn. The caller keeps it up to date.
-func (d *Database) describedStatements(conn *pgx.Conn) map[string]bool {
-	const key = "outbox-relay: described statements"
-	data := conn.PgConn().CustomData()
-	described, ok := data[key].(map[string]bool)
-	if !ok || len(described) >= d.maxDescribed {
-		described = map[string]bool{}
-		data[key] = described
+// describe returns the types of a statement's parameters and columns, without executing it. pgx would ask for them in a transaction without
+// the settings, and so with the user's search_path and without a lock timeout.
+func (d *Database) describe(ctx context.Context, conn *pgx.Conn, text string) (description *pgconn.StatementDescription, err error) {
+	pipeline := conn.PgConn().StartPipeline(ctx)
+	pipeline.SendQueryParams(d.localSettingsSQL, nil, nil, nil, nil)
+	pipeline.SendPrepare("", text, nil)
+	for err = pipeline.Sync(); err == nil && description == nil; {
+		var result any
+		result, err = pipeline.GetResults()
+		switch result := result.(type) {
+		case *pgconn.ResultReader:
+			_, err = result.Close()
+		case *pgconn.StatementDescription:
+			description = result
+		}
 	}
-	return described
+	return description, cmp.Or(err, pipeline.Close())
 }
 
 // checkTableLocks returns a lock timeout if a table of a statement is locked, or an error if conn is lost. It only has the statement parsed.
@@ -43,11 +65,7 @@ func (d *Database) checkTableLocks(ctx context.Context, conn *pgx.Conn, text str
 	if d.sharing == nil || !d.behindPooler.Load() {
 		return nil
 	}
-	pipeline := conn.PgConn().StartPipeline(ctx)
-	pipeline.SendQueryParams(d.localSettingsSQL, nil, nil, nil, nil)
-	pipeline.SendPrepare("", text, nil)
-	err := pipeline.Sync()
-	if err = cmp.Or(err, pipeline.Close()); isLockTimeout(err) || conn.IsClosed() {
+	if _, err := d.describe(ctx, conn, text); isLockTimeout(err) || conn.IsClosed() {
 		return err
 	}
 	return nil

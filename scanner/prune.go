@@ -66,11 +66,7 @@ func PruneAll(ctx context.Context, conn *pgx.Conn, schema string, olderThan time
 		return result, err
 	}
 	query := func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-		rows, err := conn.Query(ctx, text, args)
-		if err != nil {
-			return err
-		}
-		return readAndClose(rows, read)
+		return sql.Query(ctx, conn, text, args, read)
 	}
 	p := pruner{query: query, statements: statements, retention: olderThan, stepSize: 16}
 	for {

@@ -51,13 +51,14 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	if err != nil {
 		return err
 	}
-	return s.withConn(ctx, func(conn *pgx.Conn) error { return s.db.queryOn(ctx, conn, text, values, read) })
+	return s.withConn(ctx, func(conn *pgx.Conn) error { return s.queryOn(ctx, conn, text, values, read) })
 }
 
 // queryOn executes a statement on conn.
-func (d *Database) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
+func (s *Scanner) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
+	d := s.db
 	if d.behindPooler.Load() {
-		err = d.queryBehindPooler(ctx, conn, text, values, read)
+		err = s.queryBehindPooler(ctx, conn, text, values, read)
 	} else {
 		var rows pgx.Rows
 		if rows, err = conn.Query(ctx, text, values...); err == nil {

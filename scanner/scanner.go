@@ -35,6 +35,8 @@ type Scanner struct {
 	db         *Database
 	usage      usage
 
+	descriptions sync.Map // a *pgconn.StatementDescription for the text of each statement that was executed behind a pooler
+
 	frontier       frontier                 // where the next claim begins its search; only for the goroutine that claims
 	scanned        atomic.Pointer[poll]     // the result of Scan, until the next claim uses it
 	sharedFrontier atomic.Pointer[frontier] // a copy for other goroutines

@@ -72,7 +72,7 @@ func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	}
 	if !isDirect {
 		d.behindPooler.Store(true)
-		if conn.Config().DefaultQueryExecMode != pgx.QueryExecModeCacheDescribe {
+		if conn.Config().DefaultQueryExecMode != pgx.QueryExecModeExec {
 			return conn.Close(ctx)
 		}
 	}

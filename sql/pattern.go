@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -21,17 +22,9 @@ func Matches(pattern, schema string) bool {
 // PostgreSQL's own schemas, and names that an outbox can't have.
 func FindSchemas(ctx context.Context, conn *pgx.Conn, pattern string) ([]string, error) {
 	like := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`, "*", "%").Replace(pattern)
-	var schemas []string
-	var name string
-	rows, _ := conn.Query(ctx, ForDatabase().FindSchemas, pgx.StrictNamedArgs{"pattern": like})
-	_, err := pgx.ForEachRow(rows, []any{&name}, func() error {
-		if CheckSchemaName(name) == nil && !IsPattern(name) {
-			schemas = append(schemas, name)
-		}
-		return nil
-	})
+	schemas, err := QueryAll(ctx, conn, ForDatabase().FindSchemas, pgx.StrictNamedArgs{"pattern": like}, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("looking for schemas that match %q: %w", pattern, err)
 	}
-	return schemas, nil
+	return slices.DeleteFunc(schemas, func(name string) bool { return CheckSchemaName(name) != nil || IsPattern(name) }), nil
 }

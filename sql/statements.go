@@ -63,6 +63,7 @@ var ForDatabase = sync.OnceValue(func() *DatabaseStatements {
 
 // OperatorStatements contains the SQL statements with which people inspect and change events, through the commands and the HTTP API.
 type OperatorStatements struct {
+	Enqueue            string
 	ListEvents         string
 	ListUnpublished    string
 	ListHeld           string

@@ -33,18 +33,12 @@ func (e *SchemaError) Error() string {
 	return fmt.Sprintf("schema %q has version %d, this build wants %d: run `outbox-relay migrate`", e.Schema, e.Version, e.Want)
 }
 
-// querier is a connection pool or a connection.
-type querier interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
 // ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
 // no error unless the schema says so, because relays of two versions run during a rolling upgrade.
-func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) {
-	const query = "select (select relkind::pg_catalog.text from pg_catalog.pg_class " +
-		"where oid operator(pg_catalog.=) pg_catalog.to_regclass($1))"
-	var kind *string
-	switch err := db.QueryRow(ctx, query, pgx.QueryExecModeExec, pgx.Identifier{schema, "schema_version"}.Sanitize()).Scan(&kind); {
+func ReadVersion(ctx context.Context, db Database, schema string) (int32, error) {
+	kind, err := QueryOne(ctx, db, "select (select relkind::text from pg_class where oid = to_regclass(@view))",
+		pgx.StrictNamedArgs{"view": pgx.Identifier{schema, "schema_version"}.Sanitize()}, pgx.RowTo[*string])
+	switch {
 	case err != nil:
 		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
 	case kind == nil:
@@ -56,10 +50,13 @@ func ReadVersion(ctx context.Context, db querier, schema string) (int32, error) 
 }
 
 // RereadVersion is like [ReadVersion] for a schema that is known to have an outbox. It runs one statement instead of two.
-func RereadVersion(ctx context.Context, db querier, schema string) (int32, error) {
+func RereadVersion(ctx context.Context, db Database, schema string) (int32, error) {
 	schemaErr := &SchemaError{Schema: schema, Want: Version()}
 	query := "select version, oldest_relay from " + pgx.Identifier{schema, "schema_version"}.Sanitize()
-	if err := db.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&schemaErr.Version, &schemaErr.OldestRelay); err != nil {
+	_, err := QueryOne(ctx, db, query, nil, func(row pgx.CollectableRow) (any, error) {
+		return nil, row.Scan(&schemaErr.Version, &schemaErr.OldestRelay)
+	})
+	if err != nil {
 		return 0, fmt.Errorf("reading the version of schema %q: %w", schema, err)
 	}
 	if schemaErr.Version < schemaErr.Want || schemaErr.IsTooNew() {

@@ -18,22 +18,15 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Querier is a database connection or a connection pool. A pooler in transaction mode may be between it and PostgreSQL, because this
-// package uses no prepared statements.
-type Querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
-// Outbox gives operators access to the events of one schema. Several goroutines may use it if its Querier allows that, as a pool does.
+// Outbox gives operators access to the events of one schema. Several goroutines may use it if its database allows that, as a pool does.
 type Outbox struct {
-	db     Querier
+	db     sql.Database
 	sql    *sql.OperatorStatements
 	schema string
 }
 
 // New returns the Outbox of a schema. It does not use the database yet.
-func New(db Querier, schema string) (*Outbox, error) {
+func New(db sql.Database, schema string) (*Outbox, error) {
 	statements, err := sql.ForOperators(schema)
 	if err != nil {
 		return nil, err
@@ -51,20 +44,12 @@ func (o *Outbox) databaseTime(ctx context.Context) (now time.Time, err error) {
 
 // query runs a statement and returns its rows, each converted by readRow.
 func query[T any](ctx context.Context, o *Outbox, statement string, args pgx.StrictNamedArgs, readRow pgx.RowToFunc[T]) ([]T, error) {
-	rows, err := o.db.Query(ctx, statement, pgx.QueryExecModeExec, args)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, readRow)
+	return sql.QueryAll(ctx, o.db, statement, args, readRow)
 }
 
 // queryRow runs a statement and returns its first row, converted by readRow. If there is none, the error is pgx.ErrNoRows.
-func queryRow[T any](ctx context.Context, o *Outbox, statement string, args pgx.StrictNamedArgs, readRow pgx.RowToFunc[T]) (row T, err error) {
-	rows, err := o.db.Query(ctx, statement, pgx.QueryExecModeExec, args)
-	if err != nil {
-		return row, err
-	}
-	return pgx.CollectOneRow(rows, readRow)
+func queryRow[T any](ctx context.Context, o *Outbox, statement string, args pgx.StrictNamedArgs, readRow pgx.RowToFunc[T]) (T, error) {
+	return sql.QueryOne(ctx, o.db, statement, args, readRow)
 }
 
 // explain returns an error that says what to do, if err is a common error of PostgreSQL. Otherwise, it returns err. Appendix A of

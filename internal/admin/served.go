@@ -84,7 +84,7 @@ func (o *ServedOutbox) summarizeOutages() Summary {
 }
 
 // readDatabase adds the counts to the summaries of one database.
-func (d *Directory) readDatabase(ctx context.Context, db Querier, summaries []*Summary) {
+func (d *Directory) readDatabase(ctx context.Context, db sql.Database, summaries []*Summary) {
 	var databaseErr error // set if the whole database fails; the remaining outboxes are then skipped
 	read := func(s *Summary) error {
 		if databaseErr != nil {
@@ -115,7 +115,7 @@ func (d *Directory) readDatabase(ctx context.Context, db Querier, summaries []*S
 }
 
 // read reads the parts of the status that a summary needs, which is much cheaper than ReadStatus.
-func (s *Summary) read(ctx context.Context, db Querier) error {
+func (s *Summary) read(ctx context.Context, db sql.Database) error {
 	statements, err := sql.ForSummary(s.Schema)
 	if err != nil {
 		return err
@@ -142,10 +142,9 @@ func (e *LockError) Error() string { return "table " + e.Table + " is locked by 
 
 // CheckNotLocked returns a *LockError at once if readers of the outbox would have to wait for a lock. Waiting with a timeout instead would
 // take too long, because one transaction may have locked hundreds of outboxes.
-func CheckNotLocked(ctx context.Context, db Querier, schema string) error {
-	row := db.QueryRow(ctx, sql.ForDatabase().FindLock, pgx.QueryExecModeExec, pgx.StrictNamedArgs{"schema": schema})
-	var lock LockError
-	switch err := row.Scan(&lock.Table, &lock.Holder); {
+func CheckNotLocked(ctx context.Context, db sql.Database, schema string) error {
+	lock, err := sql.QueryOne(ctx, db, sql.ForDatabase().FindLock, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[LockError])
+	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil
 	case err != nil:

@@ -74,7 +74,7 @@ const maxCheckedKeys = 5000
 
 // ReadStatus reads the status of an outbox. The database role needs SELECT on the tables. If the schema contains no outbox, the error is a
 // *sql.SchemaError.
-func ReadStatus(ctx context.Context, db Querier, schema string) (*Status, error) {
+func ReadStatus(ctx context.Context, db sql.Database, schema string) (*Status, error) {
 	if _, err := sql.ReadVersion(ctx, db, schema); err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (s *Status) readCounts(ctx context.Context, o *Outbox, maxCounted int) erro
 }
 
 // ConnectedRelays returns the relays that are connected to the database. It finds them by the application_name of their sessions.
-func ConnectedRelays(ctx context.Context, db Querier, schema string) ([]ConnectedRelay, error) {
+func ConnectedRelays(ctx context.Context, db sql.Database, schema string) ([]ConnectedRelay, error) {
 	o, err := New(db, schema)
 	if err != nil {
 		return nil, err

@@ -16,11 +16,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // Options are the options of New.
 type Options struct {
-	DB            admin.Querier // must be a connection pool, because several requests use it at the same time
+	DB            sql.Database // must be a connection pool, because several requests use it at the same time
 	Schema        string
 	OperatorToken string // for reading and changing events; if empty, nobody can change events
 	ViewerToken   string // only for reading events; if both tokens are empty, reading requires Loopback

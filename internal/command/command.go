@@ -82,9 +82,7 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 	if c.ConnectTimeout == 0 {
 		c.ConnectTimeout = connection.Timeout
 	}
-	if c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
-		c.DefaultQueryExecMode = pgx.QueryExecModeExec
-	}
+	c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	return c, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // EnqueueCommand adds one event to the outbox.
@@ -118,7 +119,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 	return err
 }
 
-// enqueue calls the SQL function enqueue, and returns the id of the event.
+// enqueue inserts the event, and returns its id.
 func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string, err error) {
 	var payload, payloadBytes, eventID any // nil becomes NULL in SQL
 	if c.PayloadBytes {
@@ -129,19 +130,16 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string
 	if c.ID != "" {
 		eventID = c.ID
 	}
-	err = conn.QueryRow(ctx, "select "+pgx.Identifier{c.Schema, "enqueue"}.Sanitize()+`(
-		aggregate_type => @aggregate_type::text, aggregate_id => @aggregate_id::text, event_type => @event_type::text,
-		payload => @payload::text::json, headers => @headers::jsonb, routing_key => @routing_key::text,
-		exchange => @exchange::text, id => @id::uuid, content_type => @content_type::text, ordering_key => @ordering_key::text,
-		payload_bytes => @payload_bytes::bytea, properties => @properties::jsonb, mandatory => @mandatory::boolean,
-		bulk => @bulk::boolean, available_at => case when @delay::float8 > 0 then now() + make_interval(secs => @delay::float8) end)::text`,
-		pgx.NamedArgs{
-			"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
-			"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),
-			"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
-			"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
-		}).Scan(&id)
-	return id, err
+	statements, err := sql.ForOperators(c.Schema)
+	if err != nil {
+		return "", err
+	}
+	return sql.QueryOne(ctx, conn, statements.Enqueue, pgx.StrictNamedArgs{
+		"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
+		"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),
+		"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
+		"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
+	}, pgx.RowTo[string])
 }
 
 // encodeObject returns members as a JSON object, or nil if there are none.
@@ -195,7 +193,7 @@ func (c *EnqueueCommand) explainError(err error) error {
 	switch pgErr.Code {
 	case "23505": // unique_violation
 		return fmt.Errorf("an event with the id %s is already in the outbox", c.ID)
-	case "3F000", "42883": // invalid_schema_name, undefined_function
+	case "3F000", "42P01", "42883": // invalid_schema_name, undefined_table, undefined_function
 		return fmt.Errorf("schema %q has no outbox, or an older one: run `outbox-relay migrate` (with the same --schema)", c.Schema)
 	case "22P02", "22P05", "22021": // invalid_text_representation, untranslatable_character, character_not_in_repertoire
 		return fmt.Errorf("PostgreSQL refuses the text of the event: %s %s", pgErr.Message, pgErr.Detail)

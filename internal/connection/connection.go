@@ -30,7 +30,7 @@ func ForRelay(original *pgxpool.Config, applicationName string) *pgxpool.Config 
 	c.Tracer, c.OnNotification = nil, nil
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, Timeout)
 	if c.DefaultQueryExecMode == pgx.QueryExecModeExec || c.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol {
-		c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // also works behind a pooler, and knows the types of parameters
+		c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // prepares no statements either, but knows the types of parameters
 	}
 	c.DescriptionCacheCapacity = cmp.Or(c.DescriptionCacheCapacity, 512) // pgx's default
 	dial := c.DialFunc

@@ -149,11 +149,7 @@ func (c *checker) runNextCheck(ctx context.Context) {
 
 // query executes a statement and returns its rows, each as a struct with a field for each column.
 func query[T any](ctx context.Context, c *checker, statement string, args pgx.StrictNamedArgs) ([]T, error) {
-	rows, err := c.conn.Query(ctx, statement, pgx.QueryExecModeExec, args)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, pgx.RowToStructByName[T])
+	return sql.QueryAll(ctx, c.conn, statement, args, pgx.RowToStructByName[T])
 }
 
 // eventsTable returns the quoted name of the events table, with its schema.

@@ -35,7 +35,7 @@ func (c *checker) checkNotifications(ctx context.Context) {
 		return
 	}
 	sentAt := time.Now()
-	if _, err := c.conn.Exec(ctx, "select pg_notify($1, '')", pgx.QueryExecModeExec, channel); err != nil {
+	if _, err := c.conn.Exec(ctx, "select pg_catalog.pg_notify($1, '')", pgx.QueryExecModeExec, channel); err != nil {
 		c.addError(check, fmt.Errorf("NOTIFY: %w", err), "")
 		return
 	}

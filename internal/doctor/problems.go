@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // FindProblems checks the set-up of the database, both for the roles of the given relays and for the current role. It also compares the
 // routing of the relays. It returns only findings that are not OK.
-func FindProblems(ctx context.Context, db Database, schema string, relays []admin.ConnectedRelay) ([]Finding, error) {
+func FindProblems(ctx context.Context, db sql.Database, schema string, relays []admin.ConnectedRelay) ([]Finding, error) {
 	anyRelayListens := slices.ContainsFunc(relays, func(r admin.ConnectedRelay) bool { return r.Report == nil || r.Report.Wake == "notify" })
 	found, err := CheckSetup(ctx, db, schema, anyRelayListens)
 	if err != nil {

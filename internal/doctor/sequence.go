@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -21,20 +20,15 @@ type SequenceCheck struct {
 
 // Run compares the sequence with a sample of some hundred events. After a Run that found no problem, the next one reads events only if the
 // sequence has gone back, so relays can call Run every few seconds.
-func (s *SequenceCheck) Run(ctx context.Context, db Database, schema string) (Finding, error) {
+func (s *SequenceCheck) Run(ctx context.Context, db sql.Database, schema string) (Finding, error) {
 	statements, err := sql.ForDoctor(schema)
 	if err != nil {
 		return Finding{}, err
 	}
 	type position struct{ Next, Highest int64 }
-	var p position
-	batch := newBatch(db)
-	batch.Queue(statements.DoctorSequence, pgx.StrictNamedArgs{"checked": s.checked}).Query(func(rows pgx.Rows) (err error) {
-		p, err = pgx.CollectOneRow(rows, pgx.RowToStructByName[position])
-		return err
-	})
-	if err := db.SendBatch(ctx, batch).Close(); err != nil {
-		return Finding{}, fmt.Errorf("comparing the sequence with the events: %w", cmp.Or(ctx.Err(), err))
+	p, err := sql.QueryOne(ctx, db, statements.DoctorSequence, pgx.StrictNamedArgs{"checked": s.checked}, pgx.RowToStructByName[position])
+	if err != nil {
+		return Finding{}, fmt.Errorf("comparing the sequence with the events: %w", err)
 	}
 	if p.Next > p.Highest {
 		s.checked = p.Next

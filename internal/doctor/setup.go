@@ -44,11 +44,6 @@ func (c *checker) checkSetup(ctx context.Context) {
 	}
 }
 
-// Database is a connection or a connection pool.
-type Database interface {
-	SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults
-}
-
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
 	Role              string
@@ -69,18 +64,6 @@ type setupRow struct {
 	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
 
-// Direct is a Database that is known not to be behind a pooler, which saves each check a statement.
-type Direct struct{ Database }
-
-// newBatch returns a batch, which is one transaction and one round trip. Behind a pooler the search_path has to be set for each transaction.
-func newBatch(db Database) *pgx.Batch {
-	batch := &pgx.Batch{}
-	if _, isDirect := db.(Direct); !isDirect {
-		batch.Queue("select " + sql.SetLocalSearchPath)
-	}
-	return batch
-}
-
 // grants parses the grants only once, because a relay checks the set-up of each outbox every few seconds.
 var grants = sync.OnceValue(sql.Grants)
 
@@ -89,24 +72,15 @@ var grants = sync.OnceValue(sql.Grants)
 //
 // roles are the database roles of relays. If roles is empty, CheckSetup checks the current role. relaysListen says whether relays listen
 // for notifications. If the schema does not exist, there are no findings.
-func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
+func CheckSetup(ctx context.Context, db sql.Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
 	var privileges, kinds, objects []string
 	for _, g := range grants() {
 		if g.Role == "outbox_relay" {
 			privileges, kinds, objects = append(privileges, g.Privilege), append(kinds, g.Kind), append(objects, g.Object)
 		}
 	}
-	var rows []setupRow
-	batch := newBatch(db)
 	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects}
-	batch.Queue(sql.ForDatabase().Setup, args).Query(func(result pgx.Rows) (err error) {
-		rows, err = pgx.CollectRows(result, pgx.RowToStructByName[setupRow])
-		return err
-	})
-	err := db.SendBatch(ctx, batch).Close()
-	if err != nil && ctx.Err() != nil {
-		err = ctx.Err() // after a timeout, pgx sometimes says only that the connection is closed
-	}
+	rows, err := sql.QueryAll(ctx, db, sql.ForDatabase().Setup, args, pgx.RowToStructByName[setupRow])
 	if err != nil {
 		return nil, fmt.Errorf("looking at the database's set-up: %w", err)
 	}
@@ -128,7 +102,7 @@ func CheckSetup(ctx context.Context, db Database, schema string, relaysListen bo
 
 // Explain looks for the cause of err, an error of the database. If CheckSetup finds a problem that stops all events, Explain returns an
 // error that describes this problem. Otherwise, it returns err.
-func Explain(ctx context.Context, db Database, schema string, err error) error {
+func Explain(ctx context.Context, db sql.Database, schema string, err error) error {
 	findings, setupErr := CheckSetup(ctx, db, schema, true)
 	if i := slices.IndexFunc(findings, func(f Finding) bool { return f.StopsAllEvents }); setupErr == nil && i >= 0 {
 		return errors.New(findings[i].String())

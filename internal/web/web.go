@@ -22,18 +22,12 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/api"
-	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
-
-// Database is a connection pool.
-type Database interface {
-	admin.Querier
-	doctor.Database
-}
 
 // Options are the options of New.
 type Options struct {
-	DB            Database
+	DB            sql.Database // must be a connection pool
 	Schema        string
 	OperatorToken string // for reading and changing events; if empty, nobody can change events
 	ViewerToken   string // only for reading events
