@@ -26,6 +26,8 @@ type OutboxState struct {
 	Schema string // a pattern if the relay could not search for the schemas that match it
 	Entry  int    // index in Config.Outboxes; 0 without this list
 	Health Health
+	// IsChecked is false until the relay has found an outbox that it may use. Until then, do not read the schema with the relay's role.
+	IsChecked bool
 }
 
 // Outboxes returns the last known state of each outbox, sorted by name, without asking a server. Before and after Run there are none.
@@ -38,7 +40,9 @@ func (r *Relay) Outboxes() []OutboxState {
 func (r *Relay) outboxes() (states []OutboxState) {
 	for _, name := range slices.Sorted(maps.Keys(r.members)) {
 		if m := r.members[name]; !sql.IsPattern(m.schema) || m.problem != "" {
-			states = append(states, OutboxState{Name: name, Schema: m.schema, Entry: m.entry.index, Health: m.health()})
+			states = append(states, OutboxState{
+				Name: name, Schema: m.schema, Entry: m.entry.index, Health: m.health(), IsChecked: m.outbox != nil && m.outbox.isChecked.Load(),
+			})
 		}
 	}
 	return states

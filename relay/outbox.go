@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -26,6 +27,8 @@ import (
 type outbox struct {
 	config     *Config
 	schema     string
+	isMatch    bool        // whether a pattern has found the schema
+	isChecked  atomic.Bool // whether the schema was found to contain an outbox that may be used
 	db         *database
 	scanner    *scanner.Scanner
 	publisher  *publisher.Publisher
@@ -71,7 +74,9 @@ func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, 
 	if err != nil {
 		return nil, err
 	}
-	o := &outbox{config: c, schema: m.schema, db: m.db, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry()}
+	o := &outbox{
+		config: c, schema: m.schema, isMatch: sql.IsPattern(m.entry.Schema), db: m.db, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry(),
+	}
 	options := dispatch.Options{
 		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Lease: c.Lease, Grace: max(c.Grace, 0),
 		Policy: dispatch.Policy{
@@ -97,8 +102,8 @@ func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, 
 	return o, nil
 }
 
-// run runs the parts until ctx is done and the events in flight are finished. If the schema becomes too new, run stops in the same way, and
-// returns a *sql.SchemaError.
+// run runs the parts until ctx is done and the events in flight are finished. If the schema may no longer be used, run stops in the same
+// way, and returns a *sql.SchemaError.
 func (o *outbox) run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -125,22 +130,26 @@ func (o *outbox) run(ctx context.Context) error {
 		unmarked = o.dispatcher.Run(ctx)
 	}
 	o.config.Logger.Info("stopped", "cause", context.Cause(ctx), "unsettled", unmarked)
-	if tooNew, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && tooNew.Schema == o.schema {
-		return tooNew
+	if schemaErr, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && schemaErr.Schema == o.schema {
+		return schemaErr
 	}
 	return nil
 }
 
-// versionJob returns the job that calls stop when a migration has made the schema too new for this relay.
+// versionJob returns the job that calls stop when a migration has made the schema too new for this relay, or when a pattern
+// must no longer serve it.
 func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
 	job := periodic.Every(o.config.checkInterval(), func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
 		err := o.scanner.Use(ctx, func(conn *pgx.Conn) error {
+			if err := o.checkMatch(ctx, conn); err != nil {
+				return err
+			}
 			_, err := sql.RereadVersion(ctx, conn, o.schema)
 			return err
 		})
-		if err, ok := errors.AsType[*sql.SchemaError](err); ok && err.IsTooNew() {
+		if err, ok := errors.AsType[*sql.SchemaError](err); ok && (err.IsTooNew() || err.IsRefused()) {
 			stop(err)
 		}
 	})
@@ -168,6 +177,7 @@ func (o *outbox) waitForDatabase(ctx context.Context) error {
 			onStart = nil
 		}
 		if err == nil {
+			o.isChecked.Store(true)
 			o.setup.blockedReason.Store("")
 			if _, wasDown := outage.Reset(); wasDown {
 				log.Info("database answers")
@@ -191,16 +201,27 @@ func (o *outbox) waitForDatabase(ctx context.Context) error {
 func (o *outbox) checkSchema(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, connection.Timeout)
 	defer cancel()
-	err := o.scanner.CheckSchema(ctx)
+	err := o.db.pool.Use(ctx, func(conn *pgx.Conn) error { return o.checkMatch(ctx, conn) })
+	if err == nil {
+		err = o.scanner.CheckSchema(ctx)
+	}
 	if _, wrongSchema := errors.AsType[*sql.SchemaError](err); err == nil || wrongSchema {
 		return err
 	}
 	if _, notConnected := errors.AsType[*pgconn.ConnectError](err); notConnected {
 		return connection.ExplainError(err)
 	}
-	_ = o.scanner.Use(ctx, func(conn *pgx.Conn) error {
+	_ = o.db.pool.Use(ctx, func(conn *pgx.Conn) error {
 		err = doctor.Explain(ctx, conn, o.schema, err)
 		return err
 	})
 	return err
+}
+
+// checkMatch returns a *sql.SchemaError if a pattern has found the schema, but must not serve it.
+func (o *outbox) checkMatch(ctx context.Context, conn *pgx.Conn) error {
+	if !o.isMatch {
+		return nil
+	}
+	return sql.CheckMatch(ctx, conn, o.schema)
 }

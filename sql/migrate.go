@@ -34,7 +34,7 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 		err = errors.Join(err, unlockErr)
 	}()
 	version, err := ReadVersion(ctx, conn, schema)
-	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.foreign {
+	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.IsRefused() {
 		version = schemaErr.Version
 	} else if err != nil {
 		return err

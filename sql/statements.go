@@ -45,8 +45,10 @@ func ForRelay(schema string) (*Statements, error) { return load[Statements](temp
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
 	CountWaitingCommits string
+	FindExposures       string
 	FindLock            string
 	FindSchemas         string
+	InspectSchema       string
 	LockPresence        string
 	SetDoorbells        string
 	Setup               string
@@ -95,15 +97,16 @@ func ForOperators(schema string) (*OperatorStatements, error) {
 
 // DoctorStatements contains the SQL statements with which `outbox-relay doctor` looks for problems.
 type DoctorStatements struct {
-	DoctorServer     string
-	DoctorTable      string
-	DoctorPrivileges string
-	DoctorFunctions  string
-	DoctorTrigger    string
-	DoctorIndexes    string
-	DoctorSequence   string
-	AdvanceSequence  string
-	DoctorHolders    string
+	DoctorServer         string
+	DoctorTable          string
+	DoctorPrivileges     string
+	DoctorFunctions      string
+	DoctorTrigger        string
+	DoctorIndexes        string
+	DoctorSequence       string
+	AdvanceSequence      string
+	DoctorHolders        string
+	DoctorSchemaCreators string
 }
 
 // ForDoctor returns the DoctorStatements for a schema.

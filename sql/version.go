@@ -7,23 +7,26 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// SchemaError means that this build can't use a schema: it contains no outbox, or one that is too old or too new.
+// SchemaError means that this build can't use a schema: it contains no outbox, or one that is too old or too new, or it is not safe to use.
 type SchemaError struct {
 	Schema      string
-	Version     int32 // the existing version, or 0 if there is no outbox
-	OldestRelay int32 // the version that a build must know to use the schema, or 0 if there is no outbox
+	Version     int32 // the existing version, or 0 if there is no outbox or it was not read
+	OldestRelay int32 // the version that a build must know to use the schema, or 0 like Version
 	Want        int32 // the version that this build knows
 
-	foreign bool // whether schema_version exists, but is not the view that the migrations create
+	refusal string // why the schema is not even read or migrated: the end of a sentence that begins with its name
 }
 
 // IsTooNew reports whether the schema needs a newer build.
 func (e *SchemaError) IsTooNew() bool { return e.OldestRelay > e.Want }
 
+// IsRefused reports whether the schema must be left alone, because it belongs to another program or is open to untrusted roles.
+func (e *SchemaError) IsRefused() bool { return e.refusal != "" }
+
 func (e *SchemaError) Error() string {
 	switch {
-	case e.foreign:
-		return fmt.Sprintf("schema %q belongs to another program, because its schema_version is not a view: choose another --schema", e.Schema)
+	case e.IsRefused():
+		return fmt.Sprintf("schema %q %s", e.Schema, e.refusal)
 	case e.Version == 0:
 		return fmt.Sprintf("schema %q has no outbox: run `outbox-relay migrate` (with the same --schema)", e.Schema)
 	case e.IsTooNew():
@@ -33,34 +36,50 @@ func (e *SchemaError) Error() string {
 	return fmt.Sprintf("schema %q has version %d, this build wants %d: run `outbox-relay migrate`", e.Schema, e.Version, e.Want)
 }
 
-// ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
-// no error unless the schema says so, because relays of two versions run during a rolling upgrade.
-func ReadVersion(ctx context.Context, db Database, schema string) (int32, error) {
-	kind, err := QueryOne(ctx, db, "select (select relkind::text from pg_class where oid = to_regclass(@view))",
-		pgx.StrictNamedArgs{"view": pgx.Identifier{schema, "schema_version"}.Sanitize()}, pgx.RowTo[*string])
+// schemaContents is the row of the statement InspectSchema.
+type schemaContents struct {
+	UntrustedOwner *string // quoted; nil if the owner is trusted
+	VersionKind    *string // pg_class.relkind of schema_version; nil if that does not exist
+}
+
+// inspectSchema reports whether a schema contains an outbox. It returns a *SchemaError if the schema must be left alone.
+func inspectSchema(ctx context.Context, db Database, schema string) (hasOutbox bool, err error) {
+	c, err := QueryOne(ctx, db, ForDatabase().InspectSchema, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[schemaContents])
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
-	case kind == nil:
+		return false, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
+	case c.UntrustedOwner != nil:
+		return false, &SchemaError{Schema: schema, refusal: untrustedOwnerRefusal(*c.UntrustedOwner)}
+	case c.VersionKind != nil && *c.VersionKind != "v":
+		return false, &SchemaError{Schema: schema, refusal: "belongs to another program, because its schema_version is not a view: choose another --schema"}
+	}
+	return c.VersionKind != nil, nil
+}
+
+// ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
+// no error unless the schema says so, because relays of two versions run during a rolling upgrade.
+//
+// Call it before any other statement on the schema, because it also checks that the owner is trusted.
+func ReadVersion(ctx context.Context, db Database, schema string) (int32, error) {
+	hasOutbox, err := inspectSchema(ctx, db, schema)
+	if err != nil {
+		return 0, err
+	}
+	if !hasOutbox {
 		return 0, &SchemaError{Schema: schema, Want: Version()}
-	case *kind != "v":
-		return 0, &SchemaError{Schema: schema, Want: Version(), foreign: true}
 	}
 	return RereadVersion(ctx, db, schema)
 }
 
-// RereadVersion is like [ReadVersion] for a schema that is known to have an outbox. It runs one statement instead of two.
+// RereadVersion is like [ReadVersion] for a schema that has passed it before. It runs one statement instead of two.
 func RereadVersion(ctx context.Context, db Database, schema string) (int32, error) {
-	schemaErr := &SchemaError{Schema: schema, Want: Version()}
 	query := "select version, oldest_relay from " + pgx.Identifier{schema, "schema_version"}.Sanitize()
-	_, err := QueryOne(ctx, db, query, nil, func(row pgx.CollectableRow) (any, error) {
-		return nil, row.Scan(&schemaErr.Version, &schemaErr.OldestRelay)
-	})
+	found, err := QueryOne(ctx, db, query, nil, pgx.RowToStructByPos[struct{ Version, OldestRelay int32 }])
 	if err != nil {
 		return 0, fmt.Errorf("reading the version of schema %q: %w", schema, err)
 	}
-	if schemaErr.Version < schemaErr.Want || schemaErr.IsTooNew() {
-		return 0, schemaErr
+	if found.Version < Version() || found.OldestRelay > Version() {
+		return 0, &SchemaError{Schema: schema, Version: found.Version, OldestRelay: found.OldestRelay, Want: Version()}
 	}
-	return schemaErr.Version, nil
+	return found.Version, nil
 }

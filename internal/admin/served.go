@@ -18,7 +18,7 @@ import (
 // ServedOutbox is one of the many outboxes of a running relay.
 type ServedOutbox struct {
 	Name, Schema string
-	DB           *pgxpool.Pool // shared by the outboxes of a database
+	DB           *pgxpool.Pool // shared by the outboxes of a database; nil if the schema must not be read, as DatabaseProblem explains
 
 	// The relay's problems with this outbox; each is empty if there is none.
 	DatabaseProblem, BrokerProblem, ListenerProblem string
@@ -54,7 +54,7 @@ func (d *Directory) Summarize(ctx context.Context) []Summary {
 		toRead := map[*pgxpool.Pool][]*Summary{}
 		for i, o := range outboxes {
 			summaries[i] = o.summarizeOutages()
-			if o.DatabaseProblem == "" {
+			if o.DB != nil && o.DatabaseProblem == "" {
 				toRead[o.DB] = append(toRead[o.DB], &summaries[i])
 			}
 		}

@@ -42,6 +42,9 @@ func (s *server) chooseOutbox(names []string) (*server, error) {
 	if !ok {
 		return nil, &httpError{http.StatusNotFound, fmt.Sprintf("there is no outbox %.130q; GET /api/status lists them", names[0])}
 	}
+	if o.DB == nil {
+		return nil, &httpError{http.StatusServiceUnavailable, "the outbox is not served: " + o.DatabaseProblem}
+	}
 	chosen := &server{opts: s.opts, name: o.Name}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
 	var err error

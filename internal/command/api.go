@@ -121,8 +121,12 @@ func (m *monitor) listOutboxes(pools []*pgxpool.Pool) (outboxes []admin.ServedOu
 		return health
 	}
 	for _, o := range m.relay.Outboxes() {
+		var db *pgxpool.Pool
+		if o.IsChecked {
+			db = pools[o.Entry]
+		}
 		outboxes = append(outboxes, admin.ServedOutbox{
-			Name: o.Name, Schema: o.Schema, DB: pools[o.Entry],
+			Name: o.Name, Schema: o.Schema, DB: db,
 			DatabaseProblem: toProblem(o.Health.Database), BrokerProblem: toProblem(o.Health.Broker), ListenerProblem: toProblem(o.Health.Listener),
 		})
 	}

@@ -102,18 +102,23 @@ func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, connection.ExplainError(err)
 	}
+	if d.IsMatch {
+		if err := sql.CheckMatch(ctx, conn, d.Schema); err != nil {
+			connection.Close(ctx, conn)
+			return nil, err
+		}
+	}
 	return conn, nil
 }
 
-// connectToOutbox is like connect, but returns a *sql.SchemaError if this build can't use the schema. If the version can't be read, the
-// command goes on, because the role of a producer has no privilege for that.
+// connectToOutbox is like connect, but returns a *sql.SchemaError if this build can't use the schema. If the role may not read the
+// version, the command goes on, because the role of a producer has no privilege for that.
 func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
 	conn, err := connect(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	_, err = sql.ReadVersion(ctx, conn, d.Schema)
-	if _, wrongSchema := errors.AsType[*sql.SchemaError](err); wrongSchema {
+	if _, err := sql.ReadVersion(ctx, conn, d.Schema); err != nil && !isMissingPrivilege(err) {
 		connection.Close(ctx, conn)
 		return nil, err
 	}
@@ -122,10 +127,15 @@ func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error)
 
 // explainMissingPrivilege adds remedy to err if the database role lacks a privilege. It returns other errors unchanged.
 func explainMissingPrivilege(err error, remedy string) error {
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42501" { // insufficient_privilege
+	if isMissingPrivilege(err) {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
 	return err
+}
+
+func isMissingPrivilege(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pgErr.Code == "42501" // insufficient_privilege
 }
 
 // DescribeError returns the text of a command's error. If --outbox was given, it is added to the commands that the text suggests.

@@ -15,6 +15,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/publisher"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // DoctorCommand checks PostgreSQL and RabbitMQ for problems that stop or delay events. It takes the same settings as the relay.
@@ -71,7 +72,7 @@ func (c *DoctorCommand) examineOne(ctx context.Context) ([]doctor.Finding, error
 func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Options, err error) {
 	b := e.Broker(c.Broker)
 	o = doctor.Options{
-		Schema: schema, ScanInterval: cmp.Or(e.ScanInterval, c.ScanInterval),
+		Schema: schema, IsMatch: sql.IsPattern(e.Schema), ScanInterval: cmp.Or(e.ScanInterval, c.ScanInterval),
 		Broker: publisher.Options{
 			URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
 			Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey,

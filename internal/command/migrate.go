@@ -43,11 +43,22 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		return err
 	}
 	defer connection.Close(ctx, conn)
-	return migrate(ctx, conn, c.Schema, func(line string) { fmt.Fprintln(env.Stdout, line) })
+	return migrate(ctx, conn, c.Schema, c.IsMatch, func(line string) { fmt.Fprintln(env.Stdout, line) })
 }
 
-// migrate calls sql.Migrate, and adds a remedy to the error.
-func migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) error {
-	err := sql.Migrate(ctx, conn, schema, progress)
-	return explainMissingPrivilege(err, "connect as the role that owns the schema, or as the owner of the database if there is no schema yet")
+// migrate calls sql.Migrate, and adds a remedy to the error. Then it reports untrusted roles, which default privileges may have let in: as
+// an error if a pattern has found the schema (isMatch), and otherwise as a warning.
+func migrate(ctx context.Context, conn *pgx.Conn, schema string, isMatch bool, progress func(line string)) error {
+	if err := sql.Migrate(ctx, conn, schema, progress); err != nil {
+		return explainMissingPrivilege(err, "connect as the role that owns the schema, or as the owner of the database if there is no schema yet")
+	}
+	if isMatch {
+		return sql.CheckMatch(ctx, conn, schema)
+	}
+	exposures, err := sql.FindExposures(ctx, conn, schema)
+	if len(exposures) > 0 {
+		e := sql.JoinExposures(exposures)
+		progress("warning: " + e.Text + "; to fix it: " + e.Remedy)
+	}
+	return err
 }

@@ -33,8 +33,11 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 			if found, err := findSchemas(ctx, conn, t); len(found) == 0 {
 				return struct{}{}, cmp.Or(err, errSchemaDropped)
 			}
+			if err := sql.CheckMatch(ctx, conn, t.schema); err != nil {
+				return struct{}{}, err
+			}
 		}
-		return struct{}{}, migrate(ctx, conn, t.schema, func(line string) { printProgress(t, line) })
+		return struct{}{}, migrate(ctx, conn, t.schema, sql.IsPattern(t.entry.Schema), func(line string) { printProgress(t, line) })
 	}
 	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
 		if err := admin.CheckNotLocked(ctx, conn, t.schema); err != nil {

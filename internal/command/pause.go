@@ -54,7 +54,7 @@ func (c *ResumeCommand) Run(ctx context.Context, env *Env) error {
 func (c *PauseFlags) run(ctx context.Context, env *Env,
 	change func(*admin.Outbox, context.Context, *string, admin.ChangeOptions) (admin.PauseResult, error), changedText, unchangedText string,
 ) error {
-	conn, err := connect(ctx, &c.Database)
+	conn, err := connectToOutbox(ctx, &c.Database)
 	if err != nil {
 		return err
 	}

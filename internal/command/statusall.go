@@ -33,6 +33,9 @@ func (c *StatusCommand) runAll(ctx context.Context, env *Env) error {
 	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (*fullStatus, error) {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 		defer cancel()
+		if err := t.checkMatch(ctx, conn); err != nil {
+			return nil, err
+		}
 		if err := admin.CheckNotLocked(ctx, conn, t.schema); err != nil {
 			return nil, err
 		}

@@ -27,6 +27,14 @@ type target struct {
 	server *server
 }
 
+// checkMatch returns an error if a pattern has found the outbox, but must not serve it.
+func (t target) checkMatch(ctx context.Context, conn *pgx.Conn) error {
+	if !sql.IsPattern(t.entry.Schema) {
+		return nil
+	}
+	return sql.CheckMatch(ctx, conn, t.schema)
+}
+
 // visitResult is the result of the work on one outbox.
 type visitResult[T any] struct {
 	target

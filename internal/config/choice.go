@@ -52,7 +52,7 @@ func (c *Choice) AfterApply(l *Loader) error {
 	case owner.OutboxName(schema) != name:
 		l.AddProblem("outbox", name, fmt.Sprintf("the outbox in this schema has the name %q", owner.OutboxName(schema)))
 	default:
-		*d = Database{DatabaseURL: e.Database.URL, DatabaseURLFile: e.Database.File, Schema: schema}
+		*d = Database{DatabaseURL: e.Database.URL, DatabaseURLFile: e.Database.File, Schema: schema, IsMatch: sql.IsPattern(owner.Schema)}
 	}
 	return nil
 }

@@ -41,6 +41,7 @@ type Database struct {
 	Schema          string `name:"schema" env:"OUTBOX_SCHEMA" default:"outbox" placeholder:"NAME" help:"Schema that contains the outbox's tables. A pattern such as 'tenant_*' means one outbox for each matching schema."`
 
 	Outboxes []Entry `name:"outboxes" kong:"-"` // only the config file can set this list
+	IsMatch  bool    `kong:"-"`                 // whether --outbox has chosen Schema from those that match a pattern
 }
 
 // Broker contains the settings of RabbitMQ, and the exchange and the routing key of events that have none of their own.

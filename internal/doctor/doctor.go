@@ -62,6 +62,7 @@ type Options struct {
 	DatabaseConfig *pgx.ConnConfig
 	ListenConfig   *pgx.ConnConfig // for the connection that receives notifications; nil if the relay uses none (--wake=none)
 	Schema         string
+	IsMatch        bool // whether a pattern has found Schema
 	ScanInterval   time.Duration
 	Broker         publisher.Options
 }

@@ -19,6 +19,13 @@ const restoreRemedy = "create it again as in the migrations, which `outbox-relay
 // checkSchema checks the version of the schema. Then it adds the checks that are possible with this version to c.pendingChecks.
 func (c *checker) checkSchema(ctx context.Context) {
 	const check = "schema"
+	if c.opts.IsMatch {
+		if err := sql.CheckMatch(ctx, c.conn, c.opts.Schema); err != nil {
+			c.addError(check, err, "")
+			return
+		}
+		c.pendingChecks = append(c.pendingChecks, c.checkSchemaCreators)
+	}
 	version, err := sql.ReadVersion(ctx, c.conn, c.opts.Schema)
 	if err != nil {
 		c.addError(check, err, "")
@@ -34,8 +41,8 @@ func (c *checker) checkSchema(ctx context.Context) {
 		c.addOK(check, "%q has version %d", c.opts.Schema, version)
 		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
 	}
-	c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents, c.checkSequencePosition, c.checkVacuum,
-		c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
+	c.pendingChecks = append(c.pendingChecks, c.checkExposures, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents,
+		c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
 }
 
 // checkFunctions checks whether the SQL functions are as the migrations created them.

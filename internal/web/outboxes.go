@@ -43,6 +43,10 @@ func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 		s.renderError(w, r, &pageError{http.StatusNotFound, "This relay has no such outbox."})
 		return
 	}
+	if o.DB == nil {
+		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, admin.AddOutboxFlag("The outbox is not served: "+o.DatabaseProblem, o.Name)})
+		return
+	}
 	outbox, err := admin.New(o.DB, o.Schema)
 	if err != nil {
 		s.renderError(w, r, err)

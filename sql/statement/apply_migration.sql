@@ -4,12 +4,16 @@ do $migration$
 declare
   previous_search_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
   previous_version integer := 0;
+  untrusted_owner pg_catalog.text;
 begin
 -- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
 set local search_path = pg_catalog, pg_temp;
 perform pg_advisory_xact_lock(hashtextextended({{.schema_literal}}, 1));
 
-if not exists (select from pg_namespace where nspname = {{.schema_literal}}) then
+untrusted_owner := {{template "untrusted_owner.sql" .schema_literal}};
+if untrusted_owner is not null then
+  raise 'schema % belongs to role %, whose code would run with the rights of this one: connect as that role', {{.schema_literal}}, untrusted_owner;
+elsif not exists (select from pg_namespace where nspname = {{.schema_literal}}) then
   create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
 elsif exists (select from pg_views where schemaname = {{.schema_literal}} and viewname = 'schema_version') then
   previous_version := (select version from {{.schema}}.schema_version);

@@ -1,0 +1,6 @@
+-- Returns a row for each untrusted role that may create schemas in this database (sql.Exposure).
+select case grantee when 0 then 'every role' else 'role ' || grantee::regrole end || ' may create schemas' as text,
+       format('revoke create on database %I from %s', datname, case grantee when 0 then 'public' else grantee::regrole::text end) as remedy
+from pg_database, aclexplode(datacl)
+where datname = current_database() and privilege_type = 'CREATE' and (grantee = 0 or not {{template "is_trusted.sql" "grantee"}})
+order by 1

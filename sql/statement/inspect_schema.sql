@@ -1,0 +1,6 @@
+-- Says what a schema contains. It reads only the system catalogs, so it needs no privilege, waits for no lock, and runs no code of the schema.
+--   @schema   the schema
+-- Returns one row (sql.schemaContents).
+select {{template "untrusted_owner.sql" "@schema::text"}} as untrusted_owner,
+       (select relkind::text from pg_class where relnamespace = n.oid and relname = 'schema_version') as version_kind
+from (select) one left join pg_namespace n on n.nspname = @schema::text

@@ -1,0 +1,58 @@
+package sql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Relays and commands execute the views, functions and triggers of an outbox with their own rights. So they must trust each role that can
+// put code there. They trust the roles that have these rights anyway, the owner of the database, and members of the role outbox_owner.
+
+// Exposure is a way in which an untrusted role could put code into an outbox.
+type Exposure struct {
+	Text   string // such as "role shop may create objects in schema outbox"
+	Remedy string
+}
+
+// FindExposures returns the exposures of a schema, or none if it does not exist. It does not check who owns the schema; [ReadVersion] does.
+func FindExposures(ctx context.Context, db Database, schema string) ([]Exposure, error) {
+	exposures, err := QueryAll(ctx, db, ForDatabase().FindExposures, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[Exposure])
+	if err != nil {
+		return nil, fmt.Errorf("looking for untrusted roles in schema %q: %w", schema, err)
+	}
+	return exposures, nil
+}
+
+// JoinExposures returns one text and one remedy for several exposures.
+func JoinExposures(exposures []Exposure) Exposure {
+	var texts, remedies []string
+	for _, e := range exposures {
+		texts, remedies = append(texts, e.Text), append(remedies, e.Remedy)
+	}
+	return Exposure{strings.Join(texts, "; "), strings.Join(remedies, "; ")}
+}
+
+// CheckMatch returns a *SchemaError if a pattern must not serve a schema that it matches, because the schema has an untrusted owner or an
+// [Exposure]. A pattern is stricter than a name, because nobody has chosen the schema, and because its relay reaches other tenants, too.
+func CheckMatch(ctx context.Context, db Database, schema string) error {
+	if _, err := inspectSchema(ctx, db, schema); err != nil {
+		return err
+	}
+	exposures, err := FindExposures(ctx, db, schema)
+	if len(exposures) == 0 {
+		return err
+	}
+	e := JoinExposures(exposures)
+	return &SchemaError{Schema: schema, refusal: fmt.Sprintf("is skipped, because %s; to fix it: %s. If the application needs that, give the "+
+		"outbox a schema of its own", e.Text, e.Remedy)}
+}
+
+// untrustedOwnerRefusal returns the end of a sentence that begins with the name of a schema. owner is the quoted name of a role.
+func untrustedOwnerRefusal(owner string) string {
+	return fmt.Sprintf("is not used, because it belongs to role %s, whose code would run with the rights of this one. Connect as that role, "+
+		"or let the owner of the database create the outbox in another schema. Only if %[1]s is an administrator of yours, and not a tenant "+
+		"or a service: create role outbox_owner; grant outbox_owner to %[1]s", owner)
+}
