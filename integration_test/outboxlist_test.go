@@ -112,7 +112,8 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	migrate := o.start("migrate", config)
 	o.eventually("migrate waits for a lock", func() bool {
 		migrate.alive()
-		return o.count("select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'relation'") > 0
+		return strings.Contains(migrate.log.String(), fmt.Sprint("tenant_4: waiting for pid ", locker.PgConn().PID())) &&
+			strings.Contains(migrate.log.String(), "tenant_z: applying") && o.count("select count(to_regclass('tenant_z.events'))") == 1
 	})
 	locked := fmt.Sprint("table schema_version is locked by pid ", locker.PgConn().PID())
 	before := working.Accepted()

@@ -7,88 +7,189 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// While a migration waits for a table's lock, PostgreSQL makes all writers wait behind it. So it waits only briefly, and tries again.
+const (
+	// The first attempt waits for minLockTimeout. That doubles if it was too short for transactions that have then ended by themselves.
+	minLockTimeout = 100 * time.Millisecond
+	maxLockTimeout = 2 * time.Second
+	// MigrationRetryInterval is the time to wait after [ErrLocked].
+	MigrationRetryInterval = 500 * time.Millisecond
+	// While the same transactions stay open, as during a backup, the next attempt comes only after longTransactionInterval.
+	longTransactionInterval = 10 * time.Second
+)
+
+// ErrLocked means that other transactions are in the way of a migration, which can be tried again.
+var ErrLocked = errors.New("other transactions hold locks that the migration needs")
+
 // Migrate creates the schema if it does not exist, and applies the migrations that it lacks. It does not change a schema whose version is
-// newer than this build. Migrate calls progress, which may be nil, with a line of text before each migration and before it waits. Several
-// processes may call Migrate at the same time. In that case one of them migrates, and the others wait for it.
+// newer than this build. If other transactions are in the way, it tries again until ctx is done. Migrate calls progress, which may be nil,
+// with a line of text before each migration and before it waits.
 //
-// If the schema has another program's table events or schema_version, Migrate changes nothing, and returns an error.
-func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) (err error) {
-	if err := CheckSchemaName(schema); err != nil {
-		return fmt.Errorf("schema %q: %w", schema, err)
+// Several processes may call Migrate at the same time. conn must not be in a transaction. It may lead to a pooler in transaction mode
+// (see [Database]). If the schema belongs to another program or to an untrusted role, Migrate changes nothing, and returns an error.
+func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(line string)) error {
+	m := &Migrator{Schema: schema, Progress: progress}
+	for {
+		if err := m.Try(ctx, conn); !errors.Is(err, ErrLocked) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("migrating schema %q: %w: %w", schema, ErrLocked, context.Cause(ctx))
+		case <-time.After(MigrationRetryInterval):
+		}
 	}
-	if progress == nil {
-		progress = func(string) {}
+}
+
+// Migrator does the work of [Migrate] in single attempts, so that the caller can migrate other schemas in between. Only one goroutine at a
+// time may use it.
+type Migrator struct {
+	Schema   string
+	Progress func(line string) // may be nil
+
+	lockTimeout time.Duration // of the last attempt
+	failedAt    time.Time     // when the last attempt has failed because of a lock; zero if none has
+	blockers    []lockHolder  // the transactions that held a lock during all of that attempt
+	announced   int32         // the last version whose migration Progress was told of
+}
+
+// lockHolder is a row of the statement FindLockHolders.
+type lockHolder struct{ ID, Description string }
+
+// Try applies the missing migrations, or returns [ErrLocked] within a few seconds. Then call it again after [MigrationRetryInterval].
+func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
+	if err := CheckSchemaName(m.Schema); err != nil {
+		return fmt.Errorf("schema %q: %w", m.Schema, err)
 	}
-	// Each migration takes this lock, too. It is taken here already, so that the version can't change after it was read.
-	const key = "pg_catalog.hashtextextended($1, 1)"
-	if err := lockMigrations(ctx, conn, key, schema, progress); err != nil {
-		return fmt.Errorf("waiting for other migrations to end: %w", err)
-	}
-	defer func() {
-		_, unlockErr := conn.Exec(context.WithoutCancel(ctx), "select pg_catalog.pg_advisory_unlock("+key+")", schema)
-		err = errors.Join(err, unlockErr)
-	}()
-	version, err := ReadVersion(ctx, conn, schema)
-	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.IsRefused() {
-		version = schemaErr.Version
-	} else if err != nil {
+	before, err := m.findLockHolders(ctx, conn)
+	if err != nil {
 		return err
 	}
+	if len(alsoIn(before, m.blockers)) == 0 {
+		m.lockTimeout = min(max(2*m.lockTimeout, minLockTimeout), maxLockTimeout)
+	} else if time.Since(m.failedAt) < longTransactionInterval {
+		return ErrLocked
+	}
+	if err := m.applyMissing(ctx, conn); !isLockFailure(err) {
+		return err
+	}
+	after, err := m.findLockHolders(ctx, conn)
+	if err != nil {
+		return err
+	}
+	m.failedAt, m.blockers = time.Now(), alsoIn(after, before)
+	if len(m.blockers) > 0 {
+		after = m.blockers
+	}
+	m.report("schema %s: waiting for %s; the application is not blocked meanwhile", m.Schema, describeHolders(after))
+	return ErrLocked
+}
+
+// applyMissing applies the missing migrations, each in a transaction of its own.
+func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
+	version, err := m.readVersion(ctx, conn)
 	switch {
+	case err != nil:
+		return err
 	case version > Version():
-		progress(fmt.Sprintf("schema %s has version %d, which is newer than this program's %d: it stays as it is", schema, version, Version()))
+		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, version, Version())
 	case version == Version():
-		progress(fmt.Sprintf("schema %s is up to date, version %d", schema, version))
+		m.report("schema %s is up to date, version %d", m.Schema, version)
 	}
 	for next := version + 1; next <= Version(); next++ {
-		statement, err := loadMigration(schema, next)
+		statement, err := loadMigration(m.Schema, next, m.lockTimeout)
 		if err != nil {
 			return err
 		}
-		progress(fmt.Sprintf("schema %s: applying version %d, %s", schema, next, path.Base(migrationFiles()[next-1])))
-		if _, err := conn.Exec(ctx, statement); err != nil {
-			return fmt.Errorf("migrating schema %q to version %d: %w", schema, next, err)
+		if next > m.announced {
+			m.announced = next
+			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrationFiles()[next-1]))
+		}
+		// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
+		// would not see the work of a migration that it has waited for.
+		if _, err := conn.PgConn().Exec(ctx, "set transaction isolation level read committed;\n"+statement).ReadAll(); err != nil {
+			return fmt.Errorf("migrating schema %q to version %d: %w", m.Schema, next, err)
 		}
 	}
 	return nil
 }
 
-// lockMigrations takes the advisory lock that lets only one process migrate. It tries again and again, instead of waiting in a statement,
-// because a statement that waits holds back vacuum, and may be ended by a timeout.
-func lockMigrations(ctx context.Context, conn *pgx.Conn, key, schema string, progress func(string)) error {
-	for waited := false; ; waited = true {
-		var locked bool
-		err := conn.QueryRow(ctx, "select pg_catalog.pg_try_advisory_lock("+key+")", schema).Scan(&locked)
-		if err != nil || locked {
-			return err
-		}
-		if !waited {
-			progress("waiting for another migration to end")
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(100 * time.Millisecond):
-		}
+// readVersion returns the version of the schema, or 0 if it has no outbox. It waits at most m.lockTimeout for a lock.
+func (m *Migrator) readVersion(ctx context.Context, conn *pgx.Conn) (version int32, err error) {
+	begin := fmt.Sprintf("begin isolation level read committed; set local lock_timeout = %d", m.lockTimeout.Milliseconds())
+	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) (err error) {
+		version, err = ReadVersion(ctx, tx, m.Schema)
+		return err
+	})
+	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.IsRefused() {
+		return schemaErr.Version, nil
+	}
+	return version, err
+}
+
+func (m *Migrator) findLockHolders(ctx context.Context, conn *pgx.Conn) ([]lockHolder, error) {
+	holders, err := QueryAll(ctx, conn, ForDatabase().FindLockHolders, pgx.StrictNamedArgs{"schema": m.Schema}, pgx.RowToStructByName[lockHolder])
+	if err != nil {
+		return nil, fmt.Errorf("looking for locks in schema %q: %w", m.Schema, err)
+	}
+	return holders, nil
+}
+
+func (m *Migrator) report(format string, args ...any) {
+	if m.Progress != nil {
+		m.Progress(fmt.Sprintf(format, args...))
 	}
 }
 
-// loadMigration returns the statement that brings a schema from the previous version to this one.
-func loadMigration(schema string, version int32) (string, error) {
+// alsoIn returns those of holders that are also in others.
+func alsoIn(holders, others []lockHolder) []lockHolder {
+	return slices.DeleteFunc(slices.Clone(holders), func(h lockHolder) bool {
+		return !slices.ContainsFunc(others, func(other lockHolder) bool { return other.ID == h.ID })
+	})
+}
+
+// describeHolders names the first few holders.
+func describeHolders(holders []lockHolder) string {
+	const maxNamed = 3
+	if len(holders) == 0 {
+		return "a transaction that has just ended, or that changes the schema itself (see pg_stat_activity)"
+	}
+	var names []string
+	for _, h := range holders[:min(len(holders), maxNamed)] {
+		names = append(names, h.Description)
+	}
+	if more := len(holders) - maxNamed; more > 0 {
+		names = append(names, fmt.Sprint(more, " more"))
+	}
+	return strings.Join(names, " and ")
+}
+
+// isLockFailure reports whether a statement has failed because another transaction holds a lock.
+func isLockFailure(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (pgErr.Code == "55P03" || pgErr.Code == "40P01") // lock_not_available, deadlock_detected
+}
+
+// loadMigration returns the statement that brings a schema from the previous version to this one. The statement fails if it has to
+// wait longer than lockTimeout for a lock.
+func loadMigration(schema string, version int32, lockTimeout time.Duration) (string, error) {
 	text, err := files.ReadFile(migrationFiles()[version-1])
 	if err != nil {
 		return "", fmt.Errorf("reading embedded migrations: %w", err)
 	}
-	return renderMigration(schema, version, string(text))
+	return renderMigration(schema, version, lockTimeout, string(text))
 }
 
 // renderMigration fills in the template of a migration, and puts the result into apply_migration.sql.
-func renderMigration(schema string, version int32, text string) (string, error) {
+func renderMigration(schema string, version int32, lockTimeout time.Duration, text string) (string, error) {
 	const name = "statement/apply_migration.sql"
 	apply, err := files.ReadFile(name)
 	if err != nil {
@@ -99,18 +200,19 @@ func renderMigration(schema string, version int32, text string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	data["version"], data["body"] = version, body
+	data["version"], data["body"], data["lock_timeout"] = version, body, lockTimeout.Milliseconds()
 	return render(name, string(apply), data)
 }
 
 // PrintMigrations writes the SQL of all migrations to w, without connecting to a database. Like Migrate, this SQL applies only the migrations
-// that the schema lacks. It neither begins nor ends a transaction, so other migration tools can run it in theirs.
+// that the schema lacks. It neither begins nor ends a transaction, so other migration tools can run it in theirs. It fails if it
+// has to wait two seconds for a lock.
 func PrintMigrations(w io.Writer, schema string) error {
 	if err := CheckSchemaName(schema); err != nil {
 		return fmt.Errorf("schema %q: %w", schema, err)
 	}
 	for previous := range Version() {
-		statement, err := loadMigration(schema, previous+1)
+		statement, err := loadMigration(schema, previous+1, maxLockTimeout)
 		if err != nil {
 			return err
 		}

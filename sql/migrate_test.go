@@ -2,37 +2,46 @@ package sql_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-func TestMigrateWaitsItsTurnAndWritersDoNotWaitForIt(t *testing.T) {
+func TestMigrateSaysForWhomItWaits(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewDatabase(t)
-	conn := open(t, url)
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	done, told := make(chan error, 1), make(chan string, 1)
-	holder, late := open(t, url), open(t, url)
+	holder, conn := open(t, url+"&application_name=other"), open(t, url)
 	exec(t, holder, "select pg_advisory_lock(hashtextextended('outbox', 1))") // as another migration does
-	go func() { done <- sql.Migrate(ctx, late, "outbox", func(line string) { told <- line }) }()
-	if line := <-told; line != "waiting for another migration to end" {
-		t.Error(line)
-	}
-	exec(t, conn, insert)
-	select {
-	case err := <-done:
-		t.Fatalf("did not wait for the other migration: %v", err)
-	default:
-	}
-	cancel()
-	if err := <-done; err == nil || !strings.Contains(err.Error(), "other migrations") {
+	ctx, cancel := context.WithCancel(t.Context())
+	err := sql.Migrate(ctx, conn, "outbox", func(line string) {
+		if strings.Contains(line, fmt.Sprintf("waiting for pid %d (other, role ", holder.PgConn().PID())) {
+			cancel()
+		} else if !strings.Contains(line, "applying version 1") {
+			t.Fatal(line)
+		}
+	})
+	if !errors.Is(err, sql.ErrLocked) {
 		t.Errorf("ended with %v", err)
+	}
+}
+
+// With a stricter isolation level, a migration would not see the work of the one that it has waited for.
+func TestSeveralMigrateAtOnce(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewDatabase(t) + "&default_transaction_isolation=serializable"
+	var all errgroup.Group
+	for range 6 {
+		conn := open(t, url)
+		all.Go(func() error { return sql.Migrate(t.Context(), conn, "outbox", nil) })
+	}
+	if err := all.Wait(); err != nil {
+		t.Error(err)
 	}
 }
 

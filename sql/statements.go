@@ -47,6 +47,7 @@ type DatabaseStatements struct {
 	CountWaitingCommits string
 	FindExposures       string
 	FindLock            string
+	FindLockHolders     string
 	FindSchemas         string
 	InspectSchema       string
 	LockPresence        string

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -101,7 +102,7 @@ func checkMigrationTool(t *testing.T, tool migrationTool) {
 // laterMigration returns a migration that a later build might print.
 func laterMigration(t *testing.T) string {
 	t.Helper()
-	text, err := sql.RenderMigration("outbox", sql.Version()+1, fmt.Sprintf(`alter table {{.schema}}.events add later text;
+	text, err := sql.RenderMigration("outbox", sql.Version()+1, time.Minute, fmt.Sprintf(`alter table {{.schema}}.events add later text;
 		create or replace view {{.schema}}.schema_version as select %d as version, 1 as oldest_relay;`, sql.Version()+1))
 	if err != nil {
 		t.Fatal(err)

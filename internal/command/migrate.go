@@ -43,15 +43,19 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		return err
 	}
 	defer connection.Close(ctx, conn)
-	return migrate(ctx, conn, c.Schema, c.IsMatch, func(line string) { fmt.Fprintln(env.Stdout, line) })
+	progress := func(line string) { fmt.Fprintln(env.Stdout, line) }
+	if err := sql.Migrate(ctx, conn, c.Schema, progress); err != nil {
+		return explainMissingPrivilege(err, ownerRemedy)
+	}
+	return reportExposures(ctx, conn, c.Schema, c.IsMatch, progress)
 }
 
-// migrate calls sql.Migrate, and adds a remedy to the error. Then it reports untrusted roles, which default privileges may have let in: as
-// an error if a pattern has found the schema (isMatch), and otherwise as a warning.
-func migrate(ctx context.Context, conn *pgx.Conn, schema string, isMatch bool, progress func(line string)) error {
-	if err := sql.Migrate(ctx, conn, schema, progress); err != nil {
-		return explainMissingPrivilege(err, "connect as the role that owns the schema, or as the owner of the database if there is no schema yet")
-	}
+// ownerRemedy is the remedy if a migration lacks a privilege.
+const ownerRemedy = "connect as the role that owns the schema, or as the owner of the database if there is no schema yet"
+
+// reportExposures reports untrusted roles that could put code into an outbox: as an error if a pattern has found the schema (isMatch), and
+// otherwise as a warning. Call it after the migration, because default privileges may have let them in.
+func reportExposures(ctx context.Context, conn *pgx.Conn, schema string, isMatch bool, progress func(line string)) error {
 	if isMatch {
 		return sql.CheckMatch(ctx, conn, schema)
 	}

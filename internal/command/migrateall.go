@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -17,49 +17,81 @@ import (
 
 var errSchemaDropped = errors.New("the schema was dropped or renamed")
 
-// runAll migrates all outboxes, and goes on after a failure. Locked outboxes come last, so that the others do not wait for them. runAll
-// then waits for their locks, because the holder may be another migration.
+// runAll migrates all outboxes, and goes on after a failure. It makes one attempt for each, and then takes turns among those that are locked.
 func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 	var output sync.Mutex
 	var finished atomic.Int64
-	printProgress := func(t target, line string) {
-		output.Lock()
-		defer output.Unlock()
-		fmt.Fprintf(env.Stdout, "[%d done] %s: %s\n", finished.Load(), t.name, line)
-	}
-	migrateOne := func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
-		defer finished.Add(1)
-		if sql.IsPattern(t.entry.Schema) { // the search may be minutes old, and migrate would create a dropped schema again
-			if found, err := findSchemas(ctx, conn, t); len(found) == 0 {
-				return struct{}{}, cmp.Or(err, errSchemaDropped)
-			}
-			if err := sql.CheckMatch(ctx, conn, t.schema); err != nil {
-				return struct{}{}, err
-			}
+	var migrators sync.Map // a *sql.Migrator for the name of each outbox
+	try := func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
+		m, _ := migrators.LoadOrStore(t.name, &sql.Migrator{Schema: t.schema, Progress: func(line string) {
+			output.Lock()
+			defer output.Unlock()
+			fmt.Fprintf(env.Stdout, "[%d done] %s: %s\n", finished.Load(), t.name, line)
+		}})
+		err := tryMigration(ctx, conn, t, m.(*sql.Migrator))
+		if !errors.Is(err, sql.ErrLocked) {
+			finished.Add(1)
 		}
-		return struct{}{}, migrate(ctx, conn, t.schema, sql.IsPattern(t.entry.Schema), func(line string) { printProgress(t, line) })
+		return struct{}{}, err
 	}
-	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (struct{}, error) {
-		if err := admin.CheckNotLocked(ctx, conn, t.schema); err != nil {
-			return struct{}{}, err
-		}
-		return migrateOne(ctx, conn, t)
-	})
+	latest, err := visitAll(ctx, &c.Database, &c.Choice, try)
 	if err != nil {
 		return err
 	}
-	for i, r := range results {
-		if lock, ok := errors.AsType[*admin.LockError](r.err); ok {
-			printProgress(r.target, "may have to wait, because "+lock.Error())
-			results[i] = visitEach(ctx, []target{r.target}, migrateOne)[0]
+	var results []visitResult[struct{}]
+	for {
+		var locked []target
+		for _, r := range latest {
+			if errors.Is(r.err, sql.ErrLocked) {
+				locked = append(locked, r.target)
+			} else if !errors.Is(r.err, errSchemaDropped) {
+				results = append(results, r)
+			}
+		}
+		if len(locked) == 0 {
+			return printMigrated(env, results)
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(fmt.Errorf("%s still locked: %w", formatOutboxCount(len(locked)), context.Cause(ctx)), printFailures(env, results))
+		case <-time.After(sql.MigrationRetryInterval):
+		}
+		latest = visitEach(ctx, locked, try)
+	}
+}
+
+// tryMigration makes one attempt to migrate one of many outboxes.
+func tryMigration(ctx context.Context, conn *pgx.Conn, t target, m *sql.Migrator) error {
+	isMatch := sql.IsPattern(t.entry.Schema)
+	if isMatch { // the search may be minutes old, and the migration would create a dropped schema again
+		if found, err := findSchemas(ctx, conn, t); len(found) == 0 {
+			return cmp.Or(err, errSchemaDropped)
 		}
 	}
-	results = slices.DeleteFunc(results, func(r visitResult[struct{}]) bool { return errors.Is(r.err, errSchemaDropped) })
-	return printMigrated(env, results)
+	if err := t.checkMatch(ctx, conn); err != nil {
+		return err
+	}
+	if err := m.Try(ctx, conn); err != nil {
+		return explainMissingPrivilege(err, ownerRemedy)
+	}
+	return reportExposures(ctx, conn, t.schema, isMatch, m.Progress)
 }
 
 // printMigrated lists the failures, and returns an error if there are any. Otherwise it prints the number of outboxes.
-func printMigrated(env *Env, results []visitResult[struct{}]) (err error) {
+func printMigrated(env *Env, results []visitResult[struct{}]) error {
+	if err := printFailures(env, results); err != nil {
+		return err
+	}
+	text := formatOutboxCount(len(results)) + " up to date"
+	if len(results) == 0 {
+		text = noOutboxText
+	}
+	_, err := fmt.Fprintln(env.Stdout, text)
+	return err
+}
+
+// printFailures lists the failures, and returns an error if there are any.
+func printFailures(env *Env, results []visitResult[struct{}]) error {
 	failed := 0
 	for _, r := range results {
 		if r.err != nil {
@@ -67,13 +99,8 @@ func printMigrated(env *Env, results []visitResult[struct{}]) (err error) {
 			fmt.Fprintf(env.Stderr, "%s: FAILED: %s\n", r.name, admin.AddOutboxFlag(r.err.Error(), r.name))
 		}
 	}
-	switch {
-	case failed > 0:
-		return fmt.Errorf("%d of %s not migrated, see above; %d up to date", failed, formatOutboxCount(len(results)), len(results)-failed)
-	case len(results) == 0:
-		_, err = fmt.Fprintln(env.Stdout, noOutboxText)
-	default:
-		_, err = fmt.Fprintf(env.Stdout, "%s up to date\n", formatOutboxCount(len(results)))
+	if failed == 0 {
+		return nil
 	}
-	return err
+	return fmt.Errorf("%d of %s not migrated, see above; %d up to date", failed, formatOutboxCount(len(results)), len(results)-failed)
 }

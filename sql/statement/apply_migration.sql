@@ -3,11 +3,14 @@
 do $migration$
 declare
   previous_search_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
+  previous_lock_timeout constant pg_catalog.text := pg_catalog.current_setting('lock_timeout');
   previous_version integer := 0;
   untrusted_owner pg_catalog.text;
 begin
 -- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
 set local search_path = pg_catalog, pg_temp;
+-- Writers wait behind a statement that waits for a lock, so give up soon.
+set local lock_timeout = {{.lock_timeout}};
 perform pg_advisory_xact_lock(hashtextextended({{.schema_literal}}, 1));
 
 untrusted_owner := {{template "untrusted_owner.sql" .schema_literal}};
@@ -27,5 +30,6 @@ elsif previous_version < {{.version}} then
 
 {{.body}}
 end if;
+perform set_config('lock_timeout', previous_lock_timeout, true);
 perform set_config('search_path', previous_search_path, true);
 end $migration$;
