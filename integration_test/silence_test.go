@@ -55,14 +55,15 @@ func TestHiddenEventsAreToldOf(t *testing.T) {
 	l := newLedger()
 	o.insert(l, "hidden", 10)
 	relay.notReady("database")
-	relay.says("the database is not set up as the relay needs it", "row level security", role, "alter table outbox.events disable row level security")
+	relay.says("the database is not set up as the relay needs it", "row level security", role, "create policy")
 	if _, said := relay.answer("/readyz"); !strings.Contains(said, "row level security") {
 		t.Errorf("/readyz: %s", said)
 	}
-	if code, said := o.run("status"); code != 0 || !strings.Contains(said, "hides all rows of outbox.events from role "+role) {
+	code, said := o.run("status")
+	if code != 0 || !strings.Contains(said, "hides all rows of outbox.events from role "+role) {
 		t.Errorf("status: exit code %d and %s", code, said)
 	}
-	o.exec("alter table outbox.events disable row level security")
+	o.exec(find(t, `create policy .* using \(true\)`, said))
 	relay.ready()
 	relay.says("the database is set up as the relay needs it again", "row level security")
 	o.insert(l, "seen", 1)

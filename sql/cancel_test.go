@@ -1,7 +1,13 @@
 package sql_test
 
 import (
+	"errors"
+	"fmt"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
@@ -78,5 +84,40 @@ func TestCancelReleasesTheNextEventsOfItsKey(t *testing.T) {
 		if got := one[string](t, conn, "select waits_for from outbox.events where sequence = 3"); got != want {
 			t.Errorf("after event %d was cancelled, the last one waits for %s, want %s", i+1, got, want)
 		}
+	}
+}
+
+// cancel reads the page of the primary key into which other writers insert, so it can make SERIALIZABLE transactions fail
+// (docs/producers.md). That must be the usual serialization failure, after which a repeat works.
+func TestSerializableTransactionsWithCancelCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	const writers, each = 4, 25
+	const schedule = "select outbox.enqueue('order', '1', 'order.reminder', '{}', available_at => now() + interval '1 day')"
+	var all errgroup.Group
+	for range writers {
+		writer := open(t, conn.Config().ConnString())
+		last := one[string](t, writer, schedule)
+		all.Go(func() error {
+			for done := 0; done < each; {
+				var next string
+				err := pgx.BeginTxFunc(t.Context(), writer, pgx.TxOptions{IsoLevel: pgx.Serializable}, func(tx pgx.Tx) error {
+					return tx.QueryRow(t.Context(), schedule+", outbox.cancel($1)", last).Scan(&next, nil)
+				})
+				if err == nil {
+					last, done = next, done+1
+				} else if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgErr.Code != "40001" { // serialization_failure
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	if err := all.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	const counts = "select count(*) filter (where status = 'PENDING') || ' of ' || count(*) from outbox.events"
+	if got, want := one[string](t, conn, counts), fmt.Sprint(writers, " of ", writers*(each+1)); got != want {
+		t.Errorf("%s are PENDING, want %s", got, want)
 	}
 }

@@ -17,7 +17,7 @@ var (
 	// a template, because psql must be able to execute it unchanged.
 	schemaPattern = regexp.MustCompile(`\boutbox(\.| to\b)`)
 	// grantPattern matches a GRANT in grants.sql. Its groups are the privileges, the kind of object, the objects and the role.
-	grantPattern = regexp.MustCompile(`(?s)\ngrant ([a-z, ]+?) (?:\([^)]*\)\s*)?on (schema |sequence |function |)(.+?)\s+to (outbox_\w+);`)
+	grantPattern = regexp.MustCompile(`(?s)\n  grant ([a-z, ]+?) (?:\([^)]*\)\s*)?on (schema |sequence |function |)(.+?)\s+to (outbox_\w+);`)
 	// tenantRolePattern matches the roles in grants.sql of which each tenant has its own.
 	tenantRolePattern = regexp.MustCompile(`\boutbox_(writer|consumer)\b`)
 	// tenantPattern matches the names of tenants. With a longer name, a role would exceed PostgreSQL's limit of 63 bytes.

@@ -28,7 +28,7 @@ func (e *SchemaError) Error() string {
 	case e.IsRefused():
 		return fmt.Sprintf("schema %q %s", e.Schema, e.refusal)
 	case e.Version == 0:
-		return fmt.Sprintf("schema %q has no outbox: run `outbox-relay migrate` (with the same --schema)", e.Schema)
+		return fmt.Sprintf("schema %q has no outbox, because it is not migrated: run `outbox-relay migrate` (with the same --schema)", e.Schema)
 	case e.IsTooNew():
 		return fmt.Sprintf("schema %q has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
 			"upgrade outbox-relay", e.Schema, e.Version, e.OldestRelay, e.Want)

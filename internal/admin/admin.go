@@ -37,7 +37,7 @@ func New(db sql.Database, schema string) (*Outbox, error) {
 // databaseTime returns the current time of the database's clock, which also sets created_at and the other times of events.
 func (o *Outbox) databaseTime(ctx context.Context) (now time.Time, err error) {
 	if now, err = queryRow(ctx, o, "select clock_timestamp()", nil, pgx.RowTo[time.Time]); err != nil {
-		return now, fmt.Errorf("reading the database's clock: %w", o.explain(err))
+		return now, fmt.Errorf("reading the database's clock: %w", o.explain(ctx, err))
 	}
 	return now, nil
 }
@@ -54,7 +54,7 @@ func queryRow[T any](ctx context.Context, o *Outbox, statement string, args pgx.
 
 // explain returns an error that says what to do, if err is a common error of PostgreSQL. Otherwise, it returns err. Appendix A of
 // PostgreSQL's manual lists the error codes.
-func (o *Outbox) explain(err error) error {
+func (o *Outbox) explain(ctx context.Context, err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err
@@ -62,10 +62,23 @@ func (o *Outbox) explain(err error) error {
 	switch pgErr.Code {
 	case "3F000", "42P01", "42883", "42703": // invalid_schema_name, undefined_table, _function, _column
 		return &sql.SchemaError{Schema: o.schema, Want: sql.Version()}
-	case "42501": // insufficient_privilege
-		return fmt.Errorf("this role lacks a privilege of operators, which `outbox-relay migrate --grants` grants: %w", err)
 	case "22023": // invalid_parameter_value, from a function of the outbox; its message says enough
 		return errors.New(pgErr.Message)
 	}
-	return err
+	return o.explainPrivilege(ctx, err)
+}
+
+// explainPrivilege adds a remedy to err if the role lacks a privilege. Otherwise, it returns err.
+func (o *Outbox) explainPrivilege(ctx context.Context, err error) error {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgErr.Code != "42501" { // insufficient_privilege
+		return err
+	}
+	role, roleErr := queryRow(ctx, o, "select quote_ident(current_user)", nil, pgx.RowTo[string])
+	if roleErr != nil {
+		role = "ROLE"
+	}
+	// err is not wrapped, so that a caller does not add a second remedy.
+	return fmt.Errorf("%s: this needs the privileges of operators, which reach all outboxes. Unless %s is a tenant: grant outbox_operator to %[2]s. "+
+		"If it has that role already, the outbox lacks its grants: as the schema's owner run the SQL that `outbox-relay migrate --grants` prints, "+
+		"for a tenant's outbox with --tenant NAME", err.Error(), role)
 }

@@ -33,7 +33,7 @@ func (o *Outbox) Audit(ctx context.Context, before int64, limit int) ([]AuditEnt
 	args := pgx.StrictNamedArgs{"before": before, "max_entries": limit, "max_ids": maxAuditIDs}
 	entries, err := query(ctx, o, o.sql.ListAudit, args, pgx.RowToStructByName[AuditEntry])
 	if err != nil {
-		return nil, fmt.Errorf("reading the changes by operators: %w", o.explain(err))
+		return nil, fmt.Errorf("reading the changes by operators: %w", o.explain(ctx, err))
 	}
 	return entries, nil
 }

@@ -105,22 +105,22 @@ var (
 func (o *Outbox) Preview(ctx context.Context, s Selection, isRedelivery bool, queue string) (*Preview, error) {
 	p, err := o.countSelected(ctx, s)
 	if err != nil {
-		return nil, fmt.Errorf("previewing the events: %w", o.explain(err))
+		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
 	}
 	if p.Count == 0 {
 		return p, nil
 	}
 	ids, err := o.idsToCheck(ctx, s)
 	if err != nil {
-		return nil, fmt.Errorf("previewing the events: %w", o.explain(err))
+		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
 	}
 	args := pgx.StrictNamedArgs{"event_ids": ids, "max_counted": MaxCountedWaiting}
 	if p.Following, err = queryRow(ctx, o, o.sql.CountFollowing, args, pgx.RowTo[int]); err != nil {
-		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(err))
+		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(ctx, err))
 	}
 	if isRedelivery {
 		if p.Warnings, err = o.redeliveryWarnings(ctx, s, p, ids, queue); err != nil {
-			return nil, fmt.Errorf("looking for what consumers may not expect: %w", o.explain(err))
+			return nil, fmt.Errorf("looking for what consumers may not expect: %w", o.explain(ctx, err))
 		}
 	}
 	changeableStatuses := discardableStatuses
@@ -284,7 +284,7 @@ func (o *Outbox) Discard(ctx context.Context, s Selection, options ChangeOptions
 		var err error
 		s.IDs, err = query(ctx, o, o.sql.SortNewestFirst, pgx.StrictNamedArgs{"event_ids": uuidTexts(s.IDs)}, pgx.RowTo[uuid.UUID])
 		if err != nil {
-			return fmt.Errorf("discarding events: %w", o.explain(err))
+			return fmt.Errorf("discarding events: %w", o.explain(ctx, err))
 		}
 	} else if len(s.Filter.Statuses) > 1 { // with PUBLISHED events, which can't be discarded anyway, List would sort by id
 		s.Filter.Statuses = slices.DeleteFunc(slices.Clone(s.Filter.Statuses), func(status event.Status) bool { return status == event.Published })
@@ -338,7 +338,7 @@ func (o *Outbox) changeBatch(
 	ctx context.Context, operation, statement string, ids []uuid.UUID, args pgx.StrictNamedArgs, report func([]ChangeResult),
 ) error {
 	if _, err := sql.ReadVersion(ctx, o.db, o.schema); err != nil { // for each batch, because a redelivery at a rate may take hours
-		return fmt.Errorf("%s: %w", operation, o.explain(err))
+		return fmt.Errorf("%s: %w", operation, o.explain(ctx, err))
 	}
 	err := scanner.Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
 		args["event_ids"] = uuidTexts(ids)
@@ -351,7 +351,7 @@ func (o *Outbox) changeBatch(
 		report([]ChangeResult{{ID: id, Error: "the database refuses to change it: " + err.Error()}})
 	})
 	if err != nil {
-		return fmt.Errorf("%s: %w", operation, o.explain(err))
+		return fmt.Errorf("%s: %w", operation, o.explain(ctx, err))
 	}
 	return nil
 }

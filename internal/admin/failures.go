@@ -49,7 +49,7 @@ func (o *Outbox) Failures(ctx context.Context, limit int) ([]FailureGroup, error
 	args := pgx.StrictNamedArgs{"max_events": maxFailures, "max_searched": maxCountedEvents, "max_groups": maxErrors}
 	groups, err := query(ctx, o, o.sql.CountFailures, args, scanFailures)
 	if err != nil {
-		return nil, fmt.Errorf("reading failed events: %w", o.explain(err))
+		return nil, fmt.Errorf("reading failed events: %w", o.explain(ctx, err))
 	}
 	isTruncated := len(groups) == maxErrors
 	groups = mergeOverlapping(mergeSimilar(groups))

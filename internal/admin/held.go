@@ -38,7 +38,7 @@ func (o *Outbox) ListHeld(ctx context.Context, limit int) (*HeldKeys, error) {
 	args := pgx.StrictNamedArgs{"max_keys": math.MaxInt32, "max_counted": MaxCountedWaiting, "max_listed": limit + 1}
 	keys, err := query(ctx, o, o.sql.ListHeld, args, pgx.RowToStructByName[HeldKey])
 	if err != nil {
-		return nil, fmt.Errorf("listing ordering keys whose events wait: %w", o.explain(err))
+		return nil, fmt.Errorf("listing ordering keys whose events wait: %w", o.explain(ctx, err))
 	}
 	return &HeldKeys{Keys: keys[:min(len(keys), limit)], More: len(keys) > limit}, nil
 }

@@ -76,14 +76,14 @@ func (o *Outbox) List(ctx context.Context, f Filter, p PageRequest) (*EventPage,
 		args["after_sequence"] = after
 	} else {
 		if list.Unordered, err = o.hasNonV7IDs(ctx); err != nil {
-			return nil, fmt.Errorf("listing events: %w", o.explain(err))
+			return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 		}
 		lowest, highest := f.idRange(list.Unordered)
 		args["after_id"], args["lowest_id"], args["highest_id"] = after, lowest.String(), highest.String()
 	}
 	list.Events, err = query(ctx, o, statement, args, pgx.RowToStructByName[Event])
 	if err != nil {
-		return nil, fmt.Errorf("listing events: %w", o.explain(err))
+		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
 	if len(list.Events) > p.Limit {
 		list.Events = list.Events[:p.Limit]
@@ -152,7 +152,7 @@ func (o *Outbox) CountPrunable(ctx context.Context, retention time.Duration) (co
 	}
 	row, err := queryRow(ctx, o, o.sql.CountPrunable, pgx.StrictNamedArgs{"retention": retention.Seconds()}, pgx.RowToStructByName[prunable])
 	if err != nil {
-		return 0, nil, fmt.Errorf("counting what could be pruned: %w", o.explain(err))
+		return 0, nil, fmt.Errorf("counting what could be pruned: %w", o.explain(ctx, err))
 	}
 	return row.Count, row.Oldest, nil
 }

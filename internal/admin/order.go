@@ -31,7 +31,7 @@ func (d *Detail) readWaits(ctx context.Context, o *Outbox) error {
 	args := pgx.StrictNamedArgs{"event_id": d.ID.String(), "max_counted": MaxCountedWaiting}
 	row, err := queryRow(ctx, o, o.sql.ShowWaiting, args, pgx.RowToStructByName[waits])
 	if err != nil {
-		return fmt.Errorf("looking for events with the same ordering key as event %s: %w", d.ID, o.explain(err))
+		return fmt.Errorf("looking for events with the same ordering key as event %s: %w", d.ID, o.explain(ctx, err))
 	}
 	d.WaitingEvents = row.WaitingEvents
 	if row.EarlierID != nil {

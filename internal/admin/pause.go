@@ -73,7 +73,7 @@ func (o *Outbox) changePause(ctx context.Context, operation, statement string, e
 		r.Changed, err = queryRow(ctx, o, statement, args, pgx.RowTo[bool])
 	}
 	if err != nil {
-		return r, fmt.Errorf("%s %s: %w", operation, DescribeScope(eventType), o.explain(err))
+		return r, fmt.Errorf("%s %s: %w", operation, DescribeScope(eventType), o.explain(ctx, err))
 	}
 	r.Pauses, err = o.Pauses(ctx)
 	return r, err
@@ -83,7 +83,7 @@ func (o *Outbox) changePause(ctx context.Context, operation, statement string, e
 func (o *Outbox) Pauses(ctx context.Context) ([]Pause, error) {
 	pauses, err := query(ctx, o, o.sql.ListPauses, nil, pgx.RowToStructByName[Pause])
 	if err != nil {
-		return nil, fmt.Errorf("reading the pauses: %w", o.explain(err))
+		return nil, fmt.Errorf("reading the pauses: %w", o.explain(ctx, err))
 	}
 	return pauses, nil
 }

@@ -123,7 +123,7 @@ func (s *Summary) read(ctx context.Context, db sql.Database) error {
 	o := &Outbox{db: db, schema: s.Schema, sql: &sql.OperatorStatements{Counts: statements.Counts, ListPauses: statements.ListPauses}}
 	var status Status
 	if err := status.readCounts(ctx, o, maxCountedEvents/10); err != nil {
-		return fmt.Errorf("counting events: %w", o.explain(err))
+		return fmt.Errorf("counting events: %w", o.explain(ctx, err))
 	}
 	if status.Pauses, err = o.Pauses(ctx); err != nil {
 		return err

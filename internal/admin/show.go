@@ -129,7 +129,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 		return nil, &NotFoundError{id}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading event %s: %w", id, o.explain(err))
+		return nil, fmt.Errorf("reading event %s: %w", id, o.explain(ctx, err))
 	}
 	d := row.Detail
 	d.Payload = Payload{Type: row.PayloadType, Size: row.PayloadSize, JSON: row.PayloadJSON, Bytes: row.PayloadBytes}
@@ -144,7 +144,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	}
 	refusals, err := query(ctx, o, o.sql.FindRefusal, pgx.StrictNamedArgs{"event_id": id.String()}, pgx.RowToAddrOfStructByName[Refusal])
 	if err != nil {
-		return nil, fmt.Errorf("looking for event %s in the reports of relays: %w", id, o.explain(err))
+		return nil, fmt.Errorf("looking for event %s in the reports of relays: %w", id, o.explain(ctx, err))
 	}
 	if len(refusals) > 0 {
 		d.Refusal = refusals[0]

@@ -75,11 +75,16 @@ const maxCheckedKeys = 5000
 // ReadStatus reads the status of an outbox. The database role needs SELECT on the tables. If the schema contains no outbox, the error is a
 // *sql.SchemaError.
 func ReadStatus(ctx context.Context, db sql.Database, schema string) (*Status, error) {
-	if _, err := sql.ReadVersion(ctx, db, schema); err != nil {
-		return nil, err
-	}
 	o, err := New(db, schema)
 	if err != nil {
+		return nil, err
+	}
+	status, err := o.readStatus(ctx)
+	return status, o.explainPrivilege(ctx, err)
+}
+
+func (o *Outbox) readStatus(ctx context.Context) (*Status, error) {
+	if _, err := sql.ReadVersion(ctx, o.db, o.schema); err != nil {
 		return nil, err
 	}
 	args := pgx.StrictNamedArgs{"max_keys": maxCheckedKeys, "max_counted": maxCountedEvents}
@@ -93,7 +98,7 @@ func ReadStatus(ctx context.Context, db sql.Database, schema string) (*Status, e
 	if status.Pauses, err = o.Pauses(ctx); err != nil {
 		return nil, err
 	}
-	status.Relays, err = ConnectedRelays(ctx, db, schema)
+	status.Relays, err = ConnectedRelays(ctx, o.db, o.schema)
 	return status, err
 }
 

@@ -78,7 +78,7 @@ type fullStatus struct {
 func readFullStatus(ctx context.Context, conn *pgx.Conn, schema, name string) (*fullStatus, error) {
 	st, err := admin.ReadStatus(ctx, conn, schema)
 	if err != nil {
-		return nil, explainMissingPrivilege(err, "make the role a member of outbox_operator, which `outbox-relay migrate --grants` creates")
+		return nil, err
 	}
 	problems, err := doctor.FindProblems(ctx, conn, schema, st.Relays)
 	if err != nil {

@@ -84,6 +84,7 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 	}
 }
 
-// grantRemedy is the remedy for a missing privilege.
-const grantRemedy = "as the schema's owner run the SQL that `outbox-relay migrate --grants` prints, and make the role a member of one of its " +
-	"roles (docs/setup.md)"
+// grantRemedy is the remedy if the current role lacks a privilege. It names no statement, because that depends on who the role is.
+const grantRemedy = "if the role is meant to use this outbox, make it a member of the role for its task (docs/setup.md); a tenant gets only " +
+	"outbox_writer_TENANT and outbox_consumer_TENANT of its own outbox. If it is a member already: as the schema's owner run the SQL that " +
+	"`outbox-relay migrate --grants` prints, for a tenant's outbox with --tenant NAME"

@@ -150,7 +150,7 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		if len(i.ClaimColumns) > 0 {
 			addProblem(Warning, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost "+
 				"twice as much", i.Name, strings.Join(i.ClaimColumns, ", ")),
-				"drop it; outbox-relay list finds events by their status without it")
+				"unless it enforces a constraint, drop the index; outbox-relay list finds events by their status without it")
 		}
 	}
 	if healthy {

@@ -47,6 +47,7 @@ func (c *checker) checkSetup(ctx context.Context) {
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
 	Role              string
+	IsRelay           bool     // whether the role may update events, or is a member of outbox_relay
 	MissingPrivileges []string // privileges that a relay needs and the role lacks
 	HiddenTable       *string  // name of the events table if row level security hides all its rows from the role; otherwise nil
 	FilteredTable     *string  // name of the events table if row level security may hide some of its rows; otherwise nil
@@ -71,7 +72,7 @@ var grants = sync.OnceValue(sql.Grants)
 // relays, the sequence, and the notification queue. It executes one cheap statement, so that relays can repeat the check every few seconds.
 //
 // roles are the database roles of relays. If roles is empty, CheckSetup checks the current role. relaysListen says whether relays listen
-// for notifications. If the schema does not exist, there are no findings.
+// for notifications. If the schema contains no outbox, there are no findings.
 func CheckSetup(ctx context.Context, db sql.Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
 	var privileges, kinds, objects []string
 	for _, g := range grants() {
@@ -95,6 +96,9 @@ func CheckSetup(ctx context.Context, db sql.Database, schema string, relaysListe
 		first.checkTable(schema), first.checkSequence(schema), first.checkTrigger(schema, relaysListen), first.checkNotificationQueue(),
 	}
 	for i := range rows {
+		if len(roles) > 0 && !rows[i].IsRelay {
+			continue // any login can use the application_name of a relay, and must not be given a relay's privileges for that
+		}
 		findings = append(findings, rows[i].checkGrants(), rows[i].checkRowSecurity(), rows[i].checkConnectionLimit())
 	}
 	return findings, nil
@@ -115,10 +119,11 @@ func (s *setupRow) checkTable(schema string) Finding {
 	f := Finding{Check: "table events", Level: OK, Text: "exists, and can be written to"}
 	switch {
 	case !s.TableExists:
-		f.fail("there is no table "+qualified(schema, "events"), "if it was renamed, rename it back; if it was dropped, drop the schema and migrate again")
+		f.fail("there is no table "+qualified(schema, "events"),
+			"if it was renamed, rename it back; if it was dropped, restore it from a backup, or migrate a new outbox with another --schema")
 	case *s.Partitioned:
 		f.fail("its events are in partitions, which relays can't use, because they find events by their physical position in one table",
-			"make it an ordinary table; relays delete old events by themselves (--retention)")
+			"move the events to an ordinary table (docs/migrating.md); relays delete old events by themselves (--retention)")
 	case s.ReadOnly:
 		f.fail("the database is read-only", "if it is a standby, set --database-url to the primary (several hosts and "+
 			"target_session_attrs=read-write); else find out who set default_transaction_read_only: some platforms do when a disk is full")
@@ -179,7 +184,7 @@ func (s *setupRow) checkNotificationQueue() Finding {
 		session = "the oldest transaction is that of " + *s.QueueBlocker
 	}
 	f.warn(f.Text+", because a session that LISTENs has a transaction open; "+session,
-		"end it: select pg_terminate_backend(PID). When the queue is full, all commits that NOTIFY fail; relays stop using notifications at 25 %")
+		"have its client end the transaction, or roll it back with: select pg_terminate_backend(PID). When the queue is full, all commits that NOTIFY fail; relays stop using notifications at 25 %")
 	if s.QueueUsage >= queueFailureUsage {
 		f.Level = Failure
 	}
@@ -196,7 +201,8 @@ func (s *setupRow) checkGrants() Finding {
 	for _, privilege := range s.MissingPrivileges {
 		remedy = append(remedy, "grant "+privilege+" to "+quoteIdentifier(s.Role))
 	}
-	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.Role, strings.Join(s.MissingPrivileges, "; ")), strings.Join(remedy, "; "))
+	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.Role, strings.Join(s.MissingPrivileges, "; ")),
+		"if it is the role of this outbox's relays, and of no tenant: "+strings.Join(remedy, "; "))
 	// Without the privileges to delete events and to save reports, relays can still send events.
 	f.StopsAllEvents = slices.ContainsFunc(s.MissingPrivileges, func(privilege string) bool {
 		return !strings.HasPrefix(privilege, "delete ") && !strings.HasSuffix(privilege, ".relays")
@@ -218,9 +224,10 @@ func (s *setupRow) checkRowSecurity() Finding {
 	return f
 }
 
-// policyRemedy returns SQL statements that make all rows of the table visible to the role.
+// policyRemedy says how to make all rows of the table visible to the role, and to no other.
 func (s *setupRow) policyRemedy(table string) string {
-	return fmt.Sprintf("alter table %s disable row level security; or: create policy relay on %[1]s to %s using (true)", table, quoteIdentifier(s.Role))
+	return fmt.Sprintf("if the role is a relay's or an operator's, and no tenant's: create policy %s on %s to %[1]s using (true); "+
+		"restrictive policies must not apply to it", quoteIdentifier(s.Role), table)
 }
 
 // checkConnectionLimit checks whether the role and the database allow as many connections as a relay opens.

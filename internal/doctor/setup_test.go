@@ -20,15 +20,15 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 		{"nothing", "select", "row level security", OK, "hides nothing", "", false},
 		{
 			"row level security", "alter table outbox.events enable row level security", "row level security", Failure,
-			"hides all rows of outbox.events from role", "disable row level security", true,
+			"hides all rows of outbox.events from role", "using (true)", true,
 		},
 		{
 			"policy for reading alone", "alter table outbox.events enable row level security; create policy p on outbox.events for select using (true)",
-			"row level security", Failure, "hides all rows of outbox.events", "create policy relay", true,
+			"row level security", Failure, "hides all rows of outbox.events", `create policy "relay_`, true,
 		},
 		{
 			"policy for some rows", "alter table outbox.events enable row level security; create policy p on outbox.events using (aggregate_type = 'x')",
-			"row level security", Warning, "policies decide which rows of outbox.events", "create policy relay", false,
+			"row level security", Warning, "policies decide which rows of outbox.events", `create policy "relay_`, false,
 		},
 		{
 			"policy for all rows", "alter table outbox.events enable row level security; create policy p on outbox.events to $relay using (true)",
@@ -49,7 +49,7 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 		{
 			"a table made to a partitioned one", "alter table outbox.events rename to old; create table outbox.events (like outbox.old including defaults) partition by range (created_at); " +
 				"grant select, update, delete on outbox.events to $relay; create trigger events_doorbell after insert on outbox.events for each row when (new.rang) execute function outbox.ring()",
-			"table events", Failure, "its events are in partitions", "make it an ordinary table", true,
+			"table events", Failure, "its events are in partitions", "to an ordinary table", true,
 		},
 		{"few connections", "alter role $relay connection limit 3", "connection limit", Warning, "may have 3 connections", "connection limit -1", false},
 	} {

@@ -72,7 +72,7 @@ func (c *checker) checkEvents(ctx context.Context) {
 	}
 	if status.NeverDue > 0 {
 		c.add("events never due", Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",
-			"outbox-relay redeliver ID --reason WHY, or discard them")
+			"outbox-relay redeliver ID --reason WHY sends one; a producer may also keep them on purpose, to cancel or send them later")
 	}
 	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > admin.MaxLateness {
 		c.add("oldest waiting event", Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
@@ -136,10 +136,12 @@ func (c *checker) checkVacuum(ctx context.Context) {
 		}
 		name := b.Kind + " " + b.Name
 		remedy := map[string]string{
-			"session":              "end its transaction, or: select pg_terminate_backend(" + b.Name + ")",
-			"prepared transaction": "end it with commit prepared or rollback prepared",
-			"replication slot":     "if it is no longer used: select pg_drop_replication_slot('" + b.Name + "')",
-			"standby":              "end the long query on the standby, or set hot_standby_feedback to off there",
+			"session": "have its client end the transaction; or, if its work may be lost, which ends a backup, too: " +
+				"select pg_terminate_backend(" + b.Name + ")",
+			"prepared transaction": "have its transaction manager end it; only that knows whether it has to be committed or rolled back",
+			"replication slot": "start its standby or subscriber; only if that is gone for good, because it could never catch up afterwards: " +
+				"select pg_catalog.pg_drop_replication_slot('" + b.Name + "')",
+			"standby": "end the long query on the standby, or set hot_standby_feedback to off there",
 		}[b.Kind]
 		if b.Kind == "session" {
 			name = "pid " + b.Name

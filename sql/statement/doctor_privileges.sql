@@ -7,7 +7,7 @@
 --   @objects      the name of the object
 -- Returns one row for each privilege (doctor.privilege).
 select current_user::text as user_name, g.role, concat_ws(' ', g.privilege, 'on', g.kind, g.object) as name,
-       {{template "has_privilege.sql" "current_user"}} as granted
+       coalesce({{template "has_privilege.sql" "current_user"}}, false) as granted
 from unnest(@roles::text[], @privileges::text[], @kinds::text[], @objects::text[]) as g (role, privilege, kind, object)
 join pg_namespace n on n.nspname = @schema::text
 left join pg_class c on c.relnamespace = n.oid and c.relname = g.object

@@ -5,12 +5,13 @@
 --   @privileges   such as select
 --   @kinds        the kind of the object, such as table
 --   @objects      the name of the object
--- Returns one row for each role (doctor.setupRow), or no row if the schema does not exist.
+-- Returns one row for each role (doctor.setupRow), or no row if the schema contains no outbox.
 with outbox as materialized (
   select n.oid as schema, quote_ident(nspname) || '.' as prefix, pg_notification_queue_usage() as queue,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events') as events,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events_sequence_seq') as sequence
-  from pg_namespace n where nspname = @schema::text
+  from pg_namespace n
+  where nspname = @schema::text and exists (select from pg_class where relnamespace = n.oid and relname = 'schema_version' and relkind = 'v')
 ), role as materialized (
   select * from pg_roles
   where rolname = any (case when cardinality(@roles::text[]) > 0 then @roles::text[] else array[current_user::text] end)
@@ -30,6 +31,7 @@ with outbox as materialized (
   group by 1, 2
 )
 select r.rolname::text as role,
+       coalesce(has_table_privilege(r.oid, events, 'update') or pg_has_role(r.oid, to_regrole('outbox_relay')::oid, 'member'), false) as is_relay,
        (select array_agg(format('%s on %s %s%I', privileges, kind, case when kind <> 'schema' then prefix end,
                                 case when kind <> 'schema' then object else @schema::text end))
         from (select g.kind, g.object, string_agg(g.privilege, ', ') as privileges
