@@ -109,16 +109,16 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	writeConfigFile(t, file, list)
 	config := "--config=" + file
 
-	migrate := o.start("migrate", config)
+	writeConfigFile(t, file+".direct", strings.Replace(list, working.URL, o.databaseURL, 1)) // so that its connections are not counted
+	migrate := o.start("migrate", config+".direct")
 	o.eventually("migrate waits for a lock", func() bool {
 		migrate.alive()
 		return strings.Contains(migrate.log.String(), fmt.Sprint("tenant_4: waiting for pid ", locker.PgConn().PID())) &&
 			strings.Contains(migrate.log.String(), "tenant_z: applying") && o.count("select count(to_regclass('tenant_z.events'))") == 1
 	})
 	locked := fmt.Sprint("table schema_version is locked by pid ", locker.PgConn().PID())
-	before := working.Accepted()
 	o.wantOutput([]string{"status", config}, 1, "20 of 21 outboxes can't be read", locked, "not tried", "t.tenant_z  0 ")
-	if n := working.Accepted() - before; n > 5 {
+	if n := working.Accepted(); n > 5 {
 		t.Errorf("status has opened %d connections, want one for the pattern and at most four for the outboxes", n)
 	}
 	o.wantOutput([]string{"doctor", config}, 1, "t.tenant_0, t.tenant_1, t.tenant_2 and 2 more: "+locked, "t.tenant_z: none is connected")

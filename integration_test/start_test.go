@@ -94,7 +94,7 @@ func TestSchemaOfAnyName(t *testing.T) {
 				t.Fatalf("migrate: exit code %d and %s", code, said)
 			}
 			c := o.consume()
-			relay := o.relay(noScan).asleep(o)
+			relay := o.relay(noScan).ready()
 			l := newLedger()
 			o.insert(l, "inserted", 3)
 			o.insertDue(l, "scheduled", 1, "now() + interval '100 milliseconds'")

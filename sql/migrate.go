@@ -115,8 +115,13 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 		}
 		// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
 		// would not see the work of a migration that it has waited for.
-		if _, err := conn.PgConn().Exec(ctx, "set transaction isolation level read committed;\n"+statement).ReadAll(); err != nil {
+		const hasWritten = "select pg_catalog.pg_current_xact_id_if_assigned() is not null"
+		results, err := conn.PgConn().Exec(ctx, "set transaction isolation level read committed;\n"+statement+hasWritten).ReadAll()
+		if err != nil {
 			return fmt.Errorf("migrating schema %q to version %d: %w", m.Schema, next, err)
+		}
+		if string(results[len(results)-1].Rows[0][0]) != "t" {
+			m.report("schema %s: another process was first with version %d", m.Schema, next)
 		}
 	}
 	return nil

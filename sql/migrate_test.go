@@ -32,7 +32,7 @@ func TestMigrateSaysForWhomItWaits(t *testing.T) {
 }
 
 // With a stricter isolation level, a migration would not see the work of the one that it has waited for.
-func TestSeveralMigrateAtOnce(t *testing.T) {
+func TestMigrationsAtOnceInASerializableDatabase(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewDatabase(t) + "&default_transaction_isolation=serializable"
 	var all errgroup.Group

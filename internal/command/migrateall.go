@@ -15,6 +15,9 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
+// maxRoundInterval limits the growing pause between two rounds over the locked outboxes. Each round opens new connections.
+const maxRoundInterval = 4 * time.Second
+
 var errSchemaDropped = errors.New("the schema was dropped or renamed")
 
 // runAll migrates all outboxes, and goes on after a failure. It makes one attempt for each, and then takes turns among those that are locked.
@@ -39,7 +42,7 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 		return err
 	}
 	var results []visitResult[struct{}]
-	for {
+	for wait := sql.MigrationRetryInterval; ; wait = min(2*wait, maxRoundInterval) {
 		var locked []target
 		for _, r := range latest {
 			if errors.Is(r.err, sql.ErrLocked) {
@@ -54,7 +57,7 @@ func (c *MigrateCommand) runAll(ctx context.Context, env *Env) error {
 		select {
 		case <-ctx.Done():
 			return errors.Join(fmt.Errorf("%s still locked: %w", formatOutboxCount(len(locked)), context.Cause(ctx)), printFailures(env, results))
-		case <-time.After(sql.MigrationRetryInterval):
+		case <-time.After(wait):
 		}
 		latest = visitEach(ctx, locked, try)
 	}
