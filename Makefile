@@ -58,8 +58,8 @@ bench: build ## measure latency, drain and more against floors of the same run; 
 bench-compare: build ## measure this revision beside another, in the same run; REV=v1.0.0 names it
 	scripts/servers -- scripts/bench-compare $(REV) $(BENCH)
 
-model: ## check the models of the doorbell and of the order with spin, both ways
-	scripts/model listener/doorbell.pml
+model: ## check the models of the wake-up and of the order with spin, both ways
+	scripts/model listener/notifier.pml
 	scripts/model scanner/ordering.pml
 
 lint: ## golangci-lint, and whether the code is formatted

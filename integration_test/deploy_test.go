@@ -16,7 +16,7 @@ const (
 // An alert or a panel on a metric that nobody exports stays silent for ever.
 func TestAlertsAndDashboardAskForMetricsThatThereAre(t *testing.T) {
 	o := newOutbox(t)
-	relay := o.relay().asleep(o)
+	relay := o.relay().ready()
 	o.consume()
 	o.commitOneByOne(newLedger(), 1, 1, 1)
 	o.eventually("the event is published", func() bool { return relay.metric("outbox_published_total") == 1 })

@@ -22,7 +22,7 @@ func TestScheduledEventsComeWhenTheyAreDue(t *testing.T) {
 			t.Parallel()
 			o := newOutbox(t)
 			c := o.consume()
-			relay := o.relay(noScan).asleep(o)
+			relay := o.relay(noScan).ready()
 			o.insertDue(newLedger(), "much later", 1, "now() + interval '1 hour'") // until which the relay must not sleep
 			l := newLedger()
 			o.insertDue(l, "scheduled", test.events, test.availableAt)
@@ -45,7 +45,7 @@ func TestRetriesComeWhenTheyAreDue(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	c := o.consume("routed")
-	relay := o.relay(noScan, "--backoff-base=5s", "--backoff-max=5s", "--max-attempts=1000").asleep(o)
+	relay := o.relay(noScan, "--backoff-base=5s", "--backoff-max=5s", "--max-attempts=1000").ready()
 	o.insert(newLedger(), "returned", 1)
 	o.eventually("it has failed", func() bool { return o.count("select count(*) from "+o.events+" where status = 'FAILED'") == 1 })
 	must(t, c.channel.QueueBind(c.queue, "returned", o.exchange, false, nil))

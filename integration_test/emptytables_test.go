@@ -23,7 +23,7 @@ func TestSchemaFromADumpWithoutData(t *testing.T) {
 	o.pool.Reset() // because of its prepared statements
 
 	c, l := o.consume(), newLedger()
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	o.insert(l, "new", 3)
 	o.reconcile(l, c)
 	o.mustRun(append([]string{"doctor"}, o.flags()...)...)
@@ -38,7 +38,7 @@ func TestTablesAreEmptiedWhileARelayRuns(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	c, sent := o.consume(), 0
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	var truncate, deleteAll string
 	must(t, o.pool.QueryRow(t.Context(), `select 'truncate ' || string_agg('outbox.' || tablename, ', ') || ' restart identity',
 		string_agg('delete from outbox.' || tablename, '; ') from pg_tables where schemaname = 'outbox'`).Scan(&truncate, &deleteAll))

@@ -41,8 +41,8 @@ func TestFailOverToAStandby(t *testing.T) {
 	promoted.exec("select pg_promote()")
 	promoted.insert(l, "after", 500)
 	promoted.eventually("every committed event consumed", func() bool { return c.events() >= l.count() })
-	relay.asleep(promoted)
-	promoted.insert(l, "rung", 1)
+	relay.ready()
+	promoted.insert(l, "notified", 1)
 	promoted.reconcile(l, c)
 	relay.stop()
 }
@@ -55,14 +55,14 @@ func TestFirstHostIsFrozen(t *testing.T) {
 	both := o.via(eitherOf(t, first.URL, second.URL)+"&connect_timeout=3600", o.amqpURL)
 	c, l := o.consume(), newLedger()
 	second.Cut()
-	relay := both.relay("--lease=1h", "--scan-interval=200ms").asleep(o)
+	relay := both.relay("--lease=1h", "--scan-interval=200ms").ready()
 	first.Stall()
 	second.Resume(t)
 	o.insert(l, "running", 10)
 	o.reconcile(l, c)
 	relay.ready().stop()
 
-	relay = both.relay(noScan).asleep(o)
+	relay = both.relay(noScan).ready()
 	o.insert(l, "started", 10)
 	o.reconcile(l, c)
 	for _, command := range []string{"status", "migrate"} {

@@ -77,7 +77,7 @@ func TestDeathWithinAMark(t *testing.T) {
 	c := o.consume()
 	l := newLedger()
 	flags := []string{noScan, "--lease=12s", "--confirm-timeout=10s"}
-	relay := o.relay(flags...).asleep(o)
+	relay := o.relay(flags...).ready()
 	o.exec(`create function wait() returns trigger language plpgsql set lock_timeout = 0 as $$
 		begin perform pg_advisory_xact_lock(1); return new; end $$`)
 	o.exec(`create trigger wait before update on ` + o.events + ` for each row when (new.status = 'PUBLISHED') execute function wait()`)

@@ -24,7 +24,7 @@ func TestManyOutagesLeaveNothingBehind(t *testing.T) {
 	relay := o.via(database.URL, broker.URL).relay("--lease=5s", "--confirm-timeout=3s")
 	marked := func() {
 		t.Helper()
-		relay.asleep(o)
+		relay.ready()
 		o.reconcile(l, c)
 	}
 	o.insert(l, "warm", 2000)

@@ -25,7 +25,7 @@ func TestQueueThatConfirmsNothingHoldsUpOnlyItsOwnEvents(t *testing.T) {
 		stacktest.Rabbitmqctl(t, "eval", fmt.Sprintf(`ok = sys:%s(whereis(binary_to_atom(<<"%s_%s">>, utf8))).`, verb, uri.Vhost, stuck))
 	}
 	leader("suspend")
-	relay := o.relay("--confirm-timeout=2s").asleep(o)
+	relay := o.relay("--confirm-timeout=2s").ready()
 	o.insert(newLedger(), "stuck", 100)
 	o.eventually("the destination is found out", func() bool {
 		return o.count("select count(*) from "+o.events+" where status = 'PENDING' and last_error like '%gives no confirms%'") > 0

@@ -35,7 +35,7 @@ func TestPayloadsOfEveryType(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	next := o.mailbox()
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	for _, column := range []struct {
 		name, contentType string
 		same              []any // arrive byte for byte

@@ -30,7 +30,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	c := o.consume()
 	l := newLedger()
 	o.insertDue(l, "ends the idle time", 1, "now() + interval '15 seconds'") // an idle relay checks the set-up only with a scan
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 
 	other := o.connect()
 	defer func() { _ = other.Close(context.Background()) }()
@@ -45,7 +45,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 		}
 		must(t, err)
 	}
-	for range 100 { // the relay still counts as asleep at first
+	for range 100 { // the relay still listens at first
 		o.insert(l, "with a full queue", 1)
 	}
 	relay.says("the database is not set up as the relay needs it", "notification queue", "pg_terminate_backend", "postgres")
@@ -56,7 +56,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	_, err := other.Exec(t.Context(), "rollback")
 	must(t, err)
 	relay.says("listener is back")
-	relay.asleep(o)
+	relay.ready()
 	o.insert(l, "with an empty queue", 1)
 	o.reconcile(l, c)
 	relay.stop()

@@ -103,7 +103,7 @@ func TestUnroutableByPolicy(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	for policy, status := range map[string]string{"dead": "DEAD", "accept": "PUBLISHED"} {
-		relay := o.relay("--unroutable=" + policy).asleep(o)
+		relay := o.relay("--unroutable=" + policy).ready()
 		o.insert(newLedger(), policy, 1)
 		o.awaitFate(policy, status, 1, "no queue is bound")
 		relay.stop()
@@ -156,7 +156,7 @@ func TestQueueDeletedWhileRunning(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	c := o.consume()
-	relay := o.relay("--backoff-base=100ms", "--backoff-max=500ms", "--max-attempts=1000").asleep(o)
+	relay := o.relay("--backoff-base=100ms", "--backoff-max=500ms", "--max-attempts=1000").ready()
 	before := newLedger()
 	o.insert(before, "before", 10)
 	o.reconcile(before, c)

@@ -151,7 +151,7 @@ func (f *failOvers) endure(name string, leader, standby *stack.PatroniNode, faul
 	if n := f.count("select count(*) from outbox.events where attempts > 1"); n > 0 {
 		t.Errorf("%s: %d events have spent an attempt", name, n)
 	}
-	f.relay.asleep(f.outbox) // the listener has found the new primary, too
+	f.relay.ready() // the listener has found the new primary, too
 }
 
 // writeToEachKey commits an event for each key. After an error it is unknown whether they were committed, so the next call repeats them.

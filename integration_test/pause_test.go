@@ -14,7 +14,7 @@ func TestPauseOutlastsARestart(t *testing.T) {
 		}
 	}
 	count := func(condition string) int { return o.count("select count(*) from " + o.events + " where " + condition) }
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	command("pause")
 	o.add("paused", "aggregate_id, payload, ordering_key", "'1', '{}', 'k'")
 	o.add("held", "aggregate_id, payload, ordering_key", "'1', '{}', 'k'")
@@ -26,7 +26,7 @@ func TestPauseOutlastsARestart(t *testing.T) {
 	o.add("live", "aggregate_id, payload", "'1', '{}'")
 	relay = o.relay(noScan).ready()
 	o.awaitFate("live", "PUBLISHED", 1, "")
-	relay.asleep(o)
+	relay.ready()
 	if n := count("attempts > 0"); n != 1 {
 		t.Fatalf("%d events were claimed during the pause, want only the live one", n)
 	}

@@ -40,7 +40,7 @@ func TestPoolerAndADirectConnectionToListen(t *testing.T) {
 		values ('order', '1', 'an old one', '{}', 'PUBLISHED', now() - interval '1 year')`)
 	c := o.consume()
 	behind := o.behindPooler(o.databaseURL)
-	relay := behind.relay(noScan).asleep(o)
+	relay := behind.relay(noScan).ready()
 	l := newLedger()
 	for range 50 {
 		o.insert(l, "alone", 1)
@@ -96,9 +96,9 @@ func TestPoolerThatSwallowsNotifications(t *testing.T) {
 			if minutes := int(time.Since(began).Minutes()); said < 1 || said > 1+minutes { // it is repeated once a minute
 				t.Errorf("it was said %d times in %d minutes", said, minutes)
 			}
-			if locks := o.count("select count(*) from pg_locks where locktype = 'advisory' and database = (select oid from pg_database where datname = current_database())"); locks != 0 {
-				t.Errorf("%d sessions of the pooler hold the doorbell's lock", locks)
-			}
+			o.eventually("no session of the pooler keeps a lock", func() bool {
+				return o.count("select count(*) from pg_locks join pg_database d on d.oid = database where locktype = 'advisory' and datname = current_database()") == 0
+			})
 			status, body := relay.answer("/readyz")
 			if status != 200 || !strings.Contains(body, "not connected: events are found by polling") {
 				t.Errorf("/readyz: %d %s", status, body)

@@ -130,18 +130,6 @@ func (p *process) ready() *process {
 	return p
 }
 
-// asleep waits until it counts as asleep, so that writers ring.
-func (p *process) asleep(o *outbox) *process {
-	p.tb.Helper()
-	p.ready()
-	stacktest.Eventually(p.tb, "the relay asleep", func() bool {
-		p.alive()
-		return o.count(`select count(*) from pg_locks join pg_stat_activity using (pid)
-			where locktype = 'advisory' and objsubid = 1 and granted and application_name like $1`, fmt.Sprintf("outbox-relay %%/%d", p.cmd.Process.Pid)) > 0
-	})
-	return p
-}
-
 func (p *process) alive() {
 	p.tb.Helper()
 	select {

@@ -12,7 +12,7 @@ func TestRefusedEventHarmsNoOtherAndIsNamed(t *testing.T) {
 	o := newOutbox(t)
 	c := o.consume()
 	l := newLedger()
-	relay := o.relay("--lease=12s", "--confirm-timeout=10s").asleep(o)
+	relay := o.relay("--lease=12s", "--confirm-timeout=10s").ready()
 	o.exec(`create function refuse() returns trigger language plpgsql as $$ begin
 		if new.status = 'PUBLISHED' and new.event_type = 'guilty' then raise 'not this one'; end if; return null; end $$`)
 	o.exec("create trigger refuse after update on " + o.events + " for each row execute function refuse()")

@@ -24,7 +24,7 @@ func TestFullQueueCostsNobodyAnything(t *testing.T) {
 	for range room {
 		must(t, healthy.channel.Publish("", full, false, false, amqp.Publishing{}))
 	}
-	relay := o.relay("--max-attempts=2", noScan).asleep(o)
+	relay := o.relay("--max-attempts=2", noScan).ready()
 	o.insert(l, "full", many)
 	o.eventually("the healthy queue gets each event", func() bool { return healthy.events() == many })
 	o.eventually("repeats are tried, one at a time", func() bool { return healthy.messages() >= many+5 })
@@ -64,7 +64,7 @@ func TestFullQueueOfManyRoutingKeys(t *testing.T) {
 	full := "full-" + o.exchange
 	queue(t, healthy, full, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, o.exchange, "#")
 	const ownKeys = "--routing-key={{.EventType}}.{{.ID}}"
-	relay := o.relay(ownKeys, noScan).asleep(o)
+	relay := o.relay(ownKeys, noScan).ready()
 	o.insert(newLedger(), "full", many)
 	o.eventually("each event is sent, and some again", func() bool { return healthy.events() == many && healthy.messages() >= many+3 })
 	relay.stop()

@@ -30,7 +30,7 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 	addr := "127.0.0.1:" + strconv.Itoa(port)
 	relay := o.start(append([]string{"run", "--config=" + file, "--log-format=json", "--http-addr=" + addr}, o.flags()...)...)
 	relay.httpAddr = addr
-	relay.asleep(o)
+	relay.ready()
 
 	reload := func(text string, said ...string) {
 		t.Helper()
@@ -54,7 +54,7 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 		`only scan-interval and log-level change while the relay runs","settings":["batch-size"]`)
 	interval(0.2)
 	l := newLedger()
-	o.exec("alter table " + o.events + " disable trigger events_doorbell")
+	o.exec("alter table " + o.events + " disable trigger events_notify")
 	o.insert(l, "unrung", 1)
 	o.reconcile(l, c) // found by the scan
 	o.eventually("the relay logs at debug level", func() bool {
@@ -69,7 +69,7 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	relay := o.relay().asleep(o)
+	relay := o.relay().ready()
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
 		return strings.Contains(said, "found them: none") && strings.Contains(said, "listener: connected, hears") &&
@@ -84,7 +84,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 func TestMetricsThatArePromised(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	relay := o.relay("--pprof").asleep(o)
+	relay := o.relay("--pprof").ready()
 	var page string
 	o.eventually("events are counted", func() bool {
 		_, page = relay.get("/metrics")

@@ -69,7 +69,7 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o.exec("truncate outbox.events")
 			before := c.events()
-			relay := through.relay(noScan, "--lease=2s", "--confirm-timeout=1s").asleep(o)
+			relay := through.relay(noScan, "--lease=2s", "--confirm-timeout=1s").ready()
 			conn := o.connect()
 			for _, call := range append([]string{
 				"insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('order', '1', 'order.placed', '{\"number\": 1}')",

@@ -50,7 +50,7 @@ func TestHiddenEventsAreToldOf(t *testing.T) {
 	o := newOutbox(t)
 	role, databaseURL := o.login()
 	c := o.consume()
-	relay := o.via(databaseURL, o.amqpURL).relay().asleep(o)
+	relay := o.via(databaseURL, o.amqpURL).relay().ready()
 	o.exec("alter table outbox.events enable row level security") // some platforms do it to every table
 	l := newLedger()
 	o.insert(l, "hidden", 10)

@@ -15,7 +15,7 @@ func TestStopInABurst(t *testing.T) {
 	c := o.consume()
 	l := newLedger()
 	o.eventually("a relay stopped in a burst", func() bool { // which may be over too soon on a busy machine
-		relay, seen := o.relay(noScan).asleep(o), c.events()
+		relay, seen := o.relay(noScan).ready(), c.events()
 		o.insert(l, "burst", 8000)
 		o.eventually("the burst flows", func() bool { return c.events() > seen+1000 })
 		relay.stop()
@@ -46,7 +46,7 @@ func TestAnotherRelayGetsWhatIsHandedBack(t *testing.T) {
 	c := o.consume()
 	l := newLedger()
 	relay := o.stuck(l, 100, "--grace=8s")
-	other := o.relay(noScan).asleep(o)
+	other := o.relay(noScan).ready()
 	relay.stop()
 	if regexp.MustCompile("other relays not notified.*deadline exceeded").MatchString(relay.log.String()) {
 		o.exec("select pg_notify('outbox_relay', $1)", o.schema) // the relay gives PostgreSQL only a second for it
@@ -62,7 +62,7 @@ func (o *outbox) stuck(l *ledger, n int, flags ...string) *process {
 	broker := stacktest.NewProxy(o.tb, o.amqpURL)
 	proxied := *o
 	proxied.amqpURL = broker.URL + slowHeartbeat
-	relay := proxied.relay(append([]string{noScan}, flags...)...).asleep(o)
+	relay := proxied.relay(append([]string{noScan}, flags...)...).ready()
 	broker.Stall()
 	o.insert(l, "stuck", n)
 	o.eventually("they are claimed", func() bool {

@@ -74,7 +74,7 @@ func TestStopInAnOutageThatTheAPIWaitsFor(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	database := stacktest.NewProxy(t, o.databaseURL)
-	relay := o.via(database.URL, o.amqpURL).relay(append(unhurried, shortGrace)...).asleep(o)
+	relay := o.via(database.URL, o.amqpURL).relay(append(unhurried, shortGrace)...).ready()
 	if status, said := relay.answer("/api/status"); status != 200 {
 		t.Errorf("%d %s; want 200", status, said)
 	}

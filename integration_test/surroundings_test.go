@@ -23,7 +23,7 @@ func TestSettingsForOtherSessionsDoNoHarm(t *testing.T) {
 		return o.via(o.databaseURL+"&options="+strings.ReplaceAll(url.QueryEscape(settings), "+", "%20"), o.amqpURL)
 	}
 	here := with(forPeople + " -c statement_timeout=5000 -c idle_session_timeout=10000")
-	relays := []*process{here.relay(noScan).asleep(o), here.relay(noScan).asleep(o)}
+	relays := []*process{here.relay(noScan).ready(), here.relay(noScan).ready()}
 	// The claim of this event takes longer than the server allows a statement.
 	o.exec("create function wait() returns trigger language plpgsql as $$ begin perform pg_sleep(7); return null; end $$")
 	o.exec("create trigger wait after update on " + o.events + " for each row when (new.status = 'PUBLISHING') execute function wait()")
@@ -40,8 +40,7 @@ func TestSettingsForOtherSessionsDoNoHarm(t *testing.T) {
 		}
 	}
 	stacktest.Eventually(t, "both listeners have been idle for longer than a session may be", func() bool {
-		return o.count(`select count(*) from pg_locks join pg_stat_activity using (pid)
-			where locktype = 'advisory' and objsubid = 1 and datname = current_database() and state_change < clock_timestamp() - interval '11 s'`) == 2
+		return o.count("select count(*) from pg_stat_activity where "+isListener+" and state_change < clock_timestamp() - interval '11 s'") == 2
 	})
 	for _, relay := range relays {
 		relay.stop()

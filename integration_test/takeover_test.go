@@ -38,9 +38,8 @@ func TestTakeoverAfterAKillButNotAfterALostListener(t *testing.T) {
 	o := newOutbox(t)
 	c, l := o.consume(), newLedger()
 	first := o.stuck(l, 20, longLease...)
-	listener := `select count(pg_terminate_backend(pid)) from pg_locks join pg_stat_activity using (pid)
-		where locktype = 'advisory' and objsubid = 1 and application_name like '%/' || $1::int`
-	other := o.relay(longLease...).asleep(o)
+	listener := "select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener + " and application_name like '%/' || $1::int"
+	other := o.relay(longLease...).ready()
 	for cuts := 0; cuts < 5; {
 		o.awaitTakeover(func() { cuts += o.count(listener, first.cmd.Process.Pid) })
 	}
@@ -80,7 +79,7 @@ func TestLostListenerBehindAPoolerIsNoDeath(t *testing.T) {
 	o.eventually("the claims say that their relay has no lock", func() bool {
 		return o.count("select count(*) from "+o.events+" where claimed_by < 0") == 20
 	})
-	o.relay(longLease...).asleep(o)
+	o.relay(longLease...).ready()
 	o.awaitTakeover(func() {})
 	o.wantAttempts("stuck", 1)
 }
@@ -98,7 +97,7 @@ func TestTakeoverAfterARestartCostsNoAttempt(t *testing.T) {
 		late := o.stuck(l, 20, longLease...)
 		var other *process
 		if otherRunsBefore {
-			other = o.relay(longLease...).asleep(o)
+			other = o.relay(longLease...).ready()
 		}
 		late.signal(syscall.SIGSTOP)
 		must(t, servers.Postgres.Stop(t.Context()))
@@ -122,7 +121,7 @@ func TestRelayRepairsItsLostMark(t *testing.T) {
 	o.exec(`create function forget() returns trigger language plpgsql as $$ begin return old; end $$`)
 	o.exec(`create trigger forget before update on ` + o.events + ` for each row when (new.status = 'PUBLISHED' and old.timeline is null)
 		execute function forget()`)
-	relay := o.relay(longLease...).asleep(o)
+	relay := o.relay(longLease...).ready()
 	o.insert(l, "forgotten", 20)
 	o.eventually("each comes twice", func() bool { return c.messages() >= 40 })
 	if repeats := o.reconcile(l, c); repeats != 20 {
@@ -159,7 +158,7 @@ func TestLeasesAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 			frozen := o.stuck(l, 50, "--lease=20s", "--confirm-timeout=19s")
 			frozen.signal(syscall.SIGSTOP)
 			leasesEnd := o.localTime("select max(claim_expires_at) from " + o.events)
-			other := o.relay(noScan, "--lease=20s", "--confirm-timeout=19s").asleep(o)
+			other := o.relay(noScan, "--lease=20s", "--confirm-timeout=19s").ready()
 			o.insertDue(l, "scheduled", 1, "now() + interval '1 second'")
 			due := o.localTime("select max(available_at) from " + o.events + " where event_type = 'scheduled'")
 			if duplicates := o.reconcile(l, c); duplicates != 0 {

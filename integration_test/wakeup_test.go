@@ -21,7 +21,7 @@ func TestNoWakeUpIsLost(t *testing.T) {
 	const writers, rounds = 16, 250
 	o := newOutbox(t)
 	c := o.consume()
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	l := newLedger()
 	o.inRounds(l, c, writers, rounds, func(ctx context.Context, w *writer) error {
 		return w.write(ctx, transaction{events: 1, business: lasting(rand.N(30 * time.Millisecond))})
@@ -33,21 +33,20 @@ func TestNoWakeUpIsLost(t *testing.T) {
 	relay.stop()
 }
 
-// A burst keeps the relay awake. Writers that insert then do not ring; they commit when it has calmed down, and nobody comes
-// after them: the next burst begins when all is consumed.
-func TestFallingAsleepLosesNoWakeUp(t *testing.T) {
+// Each round is a burst, in which most writers do not notify. Nobody comes after the last of them, because the next round begins when all
+// events are consumed.
+func TestLastWriterOfABurstIsFound(t *testing.T) {
 	t.Parallel()
 	const writers, rounds = 16, 60
 	o := newOutbox(t)
 	c := o.consume()
-	// A claim that the batch size cuts short counts as a burst.
-	relay := o.relay(noScan, "--batch-size=5").asleep(o)
+	relay := o.relay(noScan, "--batch-size=5").ready()
 	l := newLedger()
 	o.inRounds(l, c, writers, rounds, func(ctx context.Context, w *writer) error {
 		if err := w.write(ctx, transaction{events: 1}); err != nil {
 			return err
 		}
-		return w.write(ctx, transaction{events: 1, business: lasting(rand.N(100 * time.Millisecond))})
+		return w.write(ctx, transaction{events: 1})
 	})
 	o.reconcile(l, c)
 	relay.scanFoundNothing()
@@ -103,9 +102,9 @@ func (p *process) missedNothing() {
 func TestWithoutTheTriggerTheScanFindsAllAndTells(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	o.exec("drop trigger events_doorbell on " + o.events)
+	o.exec("drop trigger events_notify on " + o.events)
 	c := o.consume()
-	relay := o.relay("--scan-interval=1s").asleep(o)
+	relay := o.relay("--scan-interval=1s").ready()
 	l := newLedger()
 	o.commitOneByOne(l, 4, 50, 100*time.Millisecond)
 	o.reconcile(l, c)
@@ -145,7 +144,7 @@ func TestEventsWaitNoLongerThanForTheListenersReconnect(t *testing.T) {
 	const terminations = 20
 	o := newOutbox(t)
 	c := o.consume()
-	relay := o.relay(noScan).asleep(o)
+	relay := o.relay(noScan).ready()
 	l := newLedger()
 	for terminated := 0; terminated < terminations; {
 		terminated += o.terminateListener()
@@ -159,14 +158,17 @@ func TestEventsWaitNoLongerThanForTheListenersReconnect(t *testing.T) {
 	relay.stop()
 }
 
+// isListener is the condition for sessions in pg_stat_activity that listen. It recognizes them by their last statement.
+const isListener = `datname = current_database() and application_name like 'outbox-relay %'
+	and query ~ '^(listen |select set_config..idle_session_timeout)'`
+
 // terminateListener ends the sessions that listen, and returns how many.
 func (o *outbox) terminateListener() int {
 	o.tb.Helper()
-	return o.count(`select count(pg_terminate_backend(pid)) from pg_stat_activity where datname = current_database()
-		and application_name like 'outbox-relay %' and query ~* '^(listen |select pg_advisory_|select pg_current_xact_id)'`)
+	return o.count("select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener)
 }
 
-// A transaction that inserted while no relay was asleep rings nobody, however late it commits.
+// The transaction has inserted its event before the relay started, and commits after later events.
 func TestLongTransactionIsSeenAfterItsCommit(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
@@ -180,9 +182,6 @@ func TestLongTransactionIsSeenAfterItsCommit(t *testing.T) {
 	relay := o.relay(noScan).ready()
 	o.insert(l, "another", 100)
 	o.eventually("the others do not wait for it", func() bool { return c.events() == 100 })
-	const looks = "outbox_claim_seconds_count"
-	before := relay.metric(looks)
-	o.eventually("the relay's pauses have grown to their longest", func() bool { return relay.metric(looks) > before+15 })
 	close(commit)
 	wait()
 	o.reconcile(l, c)
@@ -194,9 +193,9 @@ func TestLongTransactionIsSeenAfterItsCommit(t *testing.T) {
 func TestLostNotificationIsExplainedIfTheProducerSetsAvailableAt(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	o.exec("alter table " + o.events + " disable trigger events_doorbell")
+	o.exec("alter table " + o.events + " disable trigger events_notify")
 	c := o.consume()
-	relay := o.relay("--scan-interval=2s").asleep(o)
+	relay := o.relay("--scan-interval=2s").ready()
 	l := newLedger()
 	const scans = `outbox_wakeups_total{reason="scan"}`
 	var id string

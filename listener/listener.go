@@ -1,18 +1,14 @@
-// Package listener wakes the relay when events are inserted. It keeps a connection to PostgreSQL that LISTENs for notifications. It does
+// Package listener tells the relay when an outbox may have news. It keeps a connection to PostgreSQL that LISTENs for notifications. It does
 // not read events. All outboxes of a database share one Listener, and each has a [Subscription].
 //
-// Writers are the transactions that insert events. Commits that send notifications have to wait for each other, so writers send them only
-// while a relay sleeps. A sleeping relay shows this by holding the doorbell lock, a shared advisory lock. Writers send notifications only
-// while this lock is held. It is taken on the connection that LISTENs, so PostgreSQL releases it when that connection is lost. If the
-// relay's host disappears, this takes up to half a minute.
+// Writers are the transactions that insert events. Commits that notify have to wait for each other, so only one writer of a database
+// notifies at a time. But each writer counts its commit in a sequence of its outbox, the counter. After each notification the Listener
+// checks the counters, and wakes the outboxes whose counters have changed. It repeats the check until no writer is committing (check.go).
 //
-// The connection that LISTENs is busy waiting for notifications, so the Listener can't use it to take or release the lock. To interrupt the
-// wait, it sends itself a notification over another connection. This notification is called a ping. When the ping arrives, the Listener
-// takes or releases the lock. A ping also shows that the connection works, because none arrives over a half-open connection, or through a
-// pooler in transaction mode. The lock is never taken before the first ping, because a pooler would keep it on a connection that other
-// clients use.
+// A ping is a notification from the Listener to itself. It shows that the connection works, because none arrives over a half-open
+// connection, or through a pooler in transaction mode (ping.go).
 //
-// The Listener may also wake the relay when there is no event. While the Listener is disconnected, the relay has to poll.
+// The Listener may also wake an outbox that has no news. While the Listener is disconnected, the relay has to poll.
 package listener
 
 import (
@@ -20,6 +16,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -38,9 +35,10 @@ import (
 type Options struct {
 	// Connect opens the connection that LISTENs. It must lead to PostgreSQL itself, not to a pooler in transaction mode.
 	Connect func(ctx context.Context) (*pgx.Conn, error)
-	// Notify sends a notification over a connection other than the one that LISTENs.
-	Notify func(ctx context.Context, channel, payload string) error
-	Logger *slog.Logger
+	// UseConn calls use with a connection other than the one that LISTENs, and returns its error. Several goroutines call it. The
+	// connection may lead to a pooler (see [sql.Database]).
+	UseConn func(ctx context.Context, use func(*pgx.Conn) error) error
+	Logger  *slog.Logger
 	// OnVerified is called for each connection as soon as it is known not to lead to a pooler in transaction mode, on the goroutine of Run. It
 	// may run statements on conn. After an error the Listener connects again.
 	OnVerified func(ctx context.Context, conn *pgx.Conn) error
@@ -54,26 +52,27 @@ const (
 	maxReconnectDelay = 3300 * time.Millisecond
 )
 
-// senderSeparator divides the payload of a relay's notification into the schema, which is empty in a ping, and the id of the Listener. The
-// name of a schema can't contain it.
+// senderSeparator divides the payload of a notification into the schema, which is empty in a ping, and the sender: the number of a writer's
+// commit, or the id of a Listener. The name of a schema can't contain it.
 const senderSeparator = "\n"
 
 // Listener LISTENs for notifications while Run runs. Any goroutine may call the other methods at any time.
 type Listener struct {
-	opts          Options
-	pingRequested chan struct{}               // receives a value when a ping, a notification to this Listener itself, has to be sent now
-	backOff       *backoff.ExponentialBackOff // the delays between attempts to connect
-	lockRetry     *time.Timer                 // requests a ping after a doorbell lock could not be taken
-	lockBackOff   *backoff.ExponentialBackOff // the delays of lockRetry
-	id            string                      // identifies this Listener; the payloads of its own notifications end with this id
+	opts           Options
+	pingRequested  chan struct{}               // receives a value when a ping, a notification to this Listener itself, has to be sent now
+	backOff        *backoff.ExponentialBackOff // the delays between attempts to connect
+	checkRequested chan struct{}               // receives a value when writers may have committed without a notification
+	id             string                      // identifies this Listener; the payloads of its own notifications end with this id
 
-	mu            sync.Mutex
-	session       *session                 // nil if there is no connection
-	subscriptions map[string]*Subscription // by schema
-	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
-	outage        throttle.Throttle
-	wasConnected  bool  // whether there has ever been a connection
-	suspendReason error // why the Listener must not connect now; nil if it may connect
+	mu               sync.Mutex
+	session          *session                 // nil if there is no connection
+	subscriptions    map[string]*Subscription // by schema
+	byCounter        map[uint32]*Subscription // by the oid of the counter; without those whose counter can't be read
+	countersExpireAt time.Time                // when byCounter has to be renewed; zero if it is complete
+	roundTrip        time.Duration            // how long the last ping took to arrive; 0 if none has arrived
+	outage           throttle.Throttle
+	wasConnected     bool  // whether there has ever been a connection
+	suspendReason    error // why the Listener must not connect now; nil if it may connect
 }
 
 // session is the state of one connection that LISTENs.
@@ -83,18 +82,12 @@ type session struct {
 	received   chan struct{} // receives a value after each notification, including pings
 	pingSentAt time.Time     // when the last ping was sent to this session; zero if none was sent
 	isVerified bool          // whether a ping has arrived, which shows that the connection works
-
-	// doorbells has an entry for each doorbell lock that this session holds, by the lock's key. The value is a transaction id. All transactions
-	// from this id on send notifications, because they insert events after the lock was taken.
-	doorbells map[int64]uint64
 }
 
 // New returns a Listener without connecting.
 func New(o Options) *Listener {
-	lockRetry := time.NewTimer(0)
-	lockRetry.Stop()
 	return &Listener{
-		opts: o, subscriptions: map[string]*Subscription{}, lockRetry: lockRetry, lockBackOff: newBackOff(time.Millisecond, time.Second),
+		opts: o, subscriptions: map[string]*Subscription{}, byCounter: map[uint32]*Subscription{}, checkRequested: make(chan struct{}, 1),
 		pingRequested: make(chan struct{}, 1), backOff: newBackOff(minReconnectDelay, maxReconnectDelay), id: "relay " + uuid.NewString(),
 	}
 }
@@ -120,8 +113,8 @@ func (l *Listener) RoundTrip() (roundTrip time.Duration, connected bool) {
 	return l.roundTrip, l.session != nil && l.session.isVerified
 }
 
-// Suspend closes the connection, and prevents new ones until Resume is called. Meanwhile writers send no notifications for this relay. The
-// parameter reason is logged as the cause; it must not be nil.
+// Suspend closes the connection, and prevents new ones until Resume is called. The parameter reason is logged as the cause; it must
+// not be nil.
 func (l *Listener) Suspend(reason error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,18 +139,19 @@ func (l *Listener) currentSuspendReason() error {
 	return l.suspendReason
 }
 
-// Run LISTENs until ctx is done, and reconnects after failures. It starts another goroutine, which sends pings, and waits for its end
-// before it returns.
+// Run LISTENs until ctx is done, and reconnects after failures. It starts two goroutines, for pings and for checks, and waits for
+// their end before it returns.
 func (l *Listener) Run(ctx context.Context) {
 	// ReconnectDelay is short, because connect itself waits between two attempts.
 	p := pgxlisten.Listener{Connect: l.connect, LogError: l.handleError, ReconnectDelay: time.Millisecond}
 	p.Handle(sql.Channel, l)
 	ctx, stop := context.WithCancel(ctx)
-	var pinger sync.WaitGroup
-	pinger.Go(func() { l.sendPings(ctx) })
+	var goroutines sync.WaitGroup
+	goroutines.Go(func() { l.sendPings(ctx) })
+	goroutines.Go(func() { l.checkAfterNotifications(ctx) })
 	_ = p.Listen(ctx) // returns when ctx is done
 	stop()
-	pinger.Wait()
+	goroutines.Wait()
 }
 
 // connect opens the connection that LISTENs. pgxlisten calls it at the start, and again after each failure. After a failure, connect first
@@ -182,19 +176,17 @@ func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
 // that calls Run.
 func (l *Listener) HandleBacklog(_ context.Context, _ string, conn *pgx.Conn) error {
 	l.mu.Lock()
-	l.session = &session{socket: conn.PgConn().Conn(), receivedAt: time.Now(), received: make(chan struct{}, 1), doorbells: map[int64]uint64{}}
-	for _, sub := range l.subscriptions {
-		signal(sub.reconnected)
-	}
+	l.session = &session{socket: conn.PgConn().Conn(), receivedAt: time.Now(), received: make(chan struct{}, 1)}
 	l.mu.Unlock()
 	signal(l.pingRequested)
 	return nil
 }
 
-// HandleNotification handles a notification. If it comes from a writer or another relay, it wakes this relay. If it is a ping that this
-// Listener has sent to itself, handlePing handles it. pgxlisten calls HandleNotification on the goroutine that calls Run.
+// HandleNotification handles a notification. It wakes the outbox that the notification names. A writer's notification also
+// starts a check, even if this relay does not serve its outbox. pgxlisten calls HandleNotification on the goroutine that calls Run.
 func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notification, conn *pgx.Conn) error {
 	schema, sender, _ := strings.Cut(n.Payload, senderSeparator)
+	number, _ := strconv.ParseInt(sender, 10, 64) // 0 unless the sender is a writer
 	l.mu.Lock()
 	s := l.session
 	if s != nil {
@@ -202,9 +194,12 @@ func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notificatio
 		signal(s.received)
 	}
 	if sub := l.subscriptions[schema]; sub != nil && sender != l.id {
-		signal(sub.notified)
+		sub.recordNotification(number)
 	}
 	l.mu.Unlock()
+	if number != 0 {
+		signal(l.checkRequested)
+	}
 	if schema == "" && sender == l.id && s != nil {
 		return l.handlePing(ctx, conn, s)
 	}
@@ -228,15 +223,36 @@ func (l *Listener) recordLoss(err error) {
 		l.session = nil
 	}
 	l.logFailed(err)
+	l.signalConnectionChanged()
+}
+
+// signalConnectionChanged tells all subscriptions that notifications begin or cease to arrive. The caller holds l.mu.
+func (l *Listener) signalConnectionChanged() {
 	for _, sub := range l.subscriptions {
-		signal(sub.lockChanged)
+		signal(sub.connectionChanged)
 	}
+}
+
+// notify sends a notification for a schema, or a ping if schema is empty.
+func (l *Listener) notify(ctx context.Context, schema string) error {
+	return l.opts.UseConn(ctx, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "select pg_catalog.pg_notify($1, $2)", sql.Channel, schema+senderSeparator+l.id)
+		return err
+	})
 }
 
 // signal sends a value to a channel of capacity 1. If the channel already contains a value, signal does nothing.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
+	default:
+	}
+}
+
+// drain empties a channel of capacity 1.
+func drain(c <-chan struct{}) {
+	select {
+	case <-c:
 	default:
 	}
 }

@@ -3,7 +3,9 @@ package listener
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,13 +23,17 @@ func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
 type fixture struct {
 	*Listener
 	*Subscription
-	tb     testing.TB
-	pool   *pgxpool.Pool
-	logs   stacktest.Buffer
-	notify atomic.Pointer[func(send func() error) error] // if not nil, is called when the listener wants to send a notification
+	tb   testing.TB
+	pool *pgxpool.Pool
+	logs stacktest.Buffer
+	uses atomic.Int64 // how often the listener has used a connection of the pool
+
+	insteadOfUse atomic.Pointer[func(use func() error) error] // if not nil, is called when the listener wants to use one
 }
 
 const name = "the listener under test"
+
+const insertInto = `insert into %s.events (aggregate_type, aggregate_id, event_type, payload) values ('test', '1', 'test.event', '{}')`
 
 // listen runs a listener until the test ends. It connects to listenURL, and everything else in the test to url.
 func listen(tb testing.TB, url, listenURL string) *fixture {
@@ -38,7 +44,7 @@ func listen(tb testing.TB, url, listenURL string) *fixture {
 		err = errors.Join(sql.Migrate(tb.Context(), conn, "outbox", nil), conn.Close(tb.Context()))
 	}
 	if err == nil {
-		b.pool, err = pgxpool.New(tb.Context(), url)
+		b.pool, err = pgxpool.New(tb.Context(), url+"&pool_max_conns=10")
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -50,10 +56,11 @@ func listen(tb testing.TB, url, listenURL string) *fixture {
 	}
 	config.RuntimeParams["application_name"] = name
 	b.Listener = New(Options{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, Notify: b.send,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, UseConn: b.useConn,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
-	b.Subscription = b.Subscribe("outbox")
+	b.Subscription = b.NewSubscription("outbox")
+	b.Open()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { b.Run(ctx) })
@@ -75,25 +82,21 @@ func start(tb testing.TB) *fixture {
 	return b
 }
 
-func (b *fixture) send(ctx context.Context, channel, payload string) error {
-	send := func() error {
-		_, err := b.pool.Exec(ctx, "select pg_notify($1, $2)", channel, payload)
-		return err
+func (b *fixture) useConn(ctx context.Context, use func(*pgx.Conn) error) error {
+	defer b.uses.Add(1)
+	run := func() error { return b.pool.AcquireFunc(ctx, func(c *pgxpool.Conn) error { return use(c.Conn()) }) }
+	if instead := b.insteadOfUse.Load(); instead != nil {
+		return (*instead)(run)
 	}
-	if instead := b.notify.Load(); instead != nil {
-		return (*instead)(send)
-	}
-	return send()
+	return run()
 }
+
+// logged returns how often the log contains a text.
+func (b *fixture) logged(text string) int { return strings.Count(b.logs.String(), text) }
 
 func (b *fixture) eventually(what string, is func() bool) {
 	b.tb.Helper()
 	stacktest.Eventually(b.tb, what, is)
-}
-
-func (b *fixture) isAsleep() bool {
-	_, ok := b.WritersNotify()
-	return ok
 }
 
 func (b *fixture) exec(sql string, args ...any) {
@@ -111,12 +114,6 @@ func (b *fixture) count(sql string, args ...any) (n int) {
 	return n
 }
 
-func (b *fixture) locks() int {
-	b.tb.Helper()
-	return b.count(`select count(*) from pg_locks where locktype = 'advisory' and mode = 'ShareLock'
-		and database = (select oid from pg_database where datname = current_database())`)
-}
-
 // sessions returns the number of the listener's sessions. One that was lost may take a moment to end.
 func (b *fixture) sessions() int {
 	b.tb.Helper()
@@ -130,17 +127,10 @@ func (b *fixture) terminate() {
 
 func (b *fixture) insert() {
 	b.tb.Helper()
-	b.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('test', '1', 'test.event', '{}')`)
+	b.exec(fmt.Sprintf(insertInto, "outbox"))
 }
 
 func (b *fixture) await(c <-chan struct{}, what string) {
 	b.tb.Helper()
 	stacktest.Await(b.tb, c, what)
-}
-
-func drain(c <-chan struct{}) {
-	select {
-	case <-c:
-	default:
-	}
 }

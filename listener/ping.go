@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 const (
@@ -20,12 +18,8 @@ const (
 	maxPingRetryDelay = pingInterval / 4
 )
 
-// sendPings sends pings until ctx is done. A ping is a notification from the Listener to itself. It is sent in these cases:
-//   - after each reconnect, and after pingInterval without any notification, to find out whether the connection works
-//   - when the doorbell lock has to be taken or released. The connection is busy waiting for notifications, and the ping interrupts the
-//     wait.
-//
-// If a ping can't be sent, sendPings retries with back-off.
+// sendPings sends a ping after each reconnect, and after pingInterval without any notification, until ctx is done. If a ping can't be sent,
+// sendPings retries with back-off.
 func (l *Listener) sendPings(ctx context.Context) {
 	tick := time.NewTicker(pingInterval / 4)
 	defer tick.Stop()
@@ -37,7 +31,6 @@ func (l *Listener) sendPings(ctx context.Context) {
 			return
 		case <-l.pingRequested:
 		case <-retry:
-		case <-l.lockRetry.C:
 		case <-tick.C:
 			l.mu.Lock()
 			isPingDue := l.session != nil && time.Since(l.session.receivedAt) >= pingInterval
@@ -70,7 +63,7 @@ func (l *Listener) checkConnection(ctx context.Context) (sent bool) {
 	}
 	pingCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	if err := l.opts.Notify(pingCtx, sql.Channel, senderSeparator+l.id); err != nil {
+	if err := l.notify(pingCtx, ""); err != nil {
 		l.opts.Logger.Debug("listener could not notify itself", "error", err)
 		return false
 	}
@@ -110,42 +103,49 @@ func (l *Listener) closeBroken(s *session) {
 	}
 }
 
-// handlePing is called when a ping has arrived, on the goroutine that LISTENs. It records that the connection works. If the relay has
-// fallen asleep or woken up, handlePing also takes or releases the doorbell lock.
+// handlePing is called when a ping has arrived, on the goroutine that LISTENs. After the first one, it prepares the session, and records that
+// the connection works.
 func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) error {
 	l.mu.Lock()
 	if !s.pingSentAt.IsZero() { // zero if the ping was sent to check the previous connection, and arrives on this one
 		l.roundTrip = time.Since(s.pingSentAt)
 	}
-	isFirst := !s.isVerified
-	if isFirst {
+	isVerified := s.isVerified
+	l.mu.Unlock()
+	if isVerified {
+		return nil
+	}
+	if err := l.prepareSession(ctx, conn); err != nil {
+		_ = conn.Close(ctx)
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.session == s {
 		s.isVerified = true
 		l.backOff.Reset()
 		l.logConnected()
+		l.countersExpireAt = time.Now() // this may be another server
+		l.signalConnectionChanged()
+		signal(l.checkRequested) // a writer may be committing whose notifier has ended before the LISTEN
 	}
-	l.mu.Unlock()
+	return nil
+}
+
+func (l *Listener) prepareSession(ctx context.Context, conn *pgx.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	if isFirst {
-		err := setTimeouts(ctx, conn)
-		if err == nil && l.opts.OnVerified != nil {
-			err = l.opts.OnVerified(ctx, conn)
-		}
-		if err != nil {
-			_ = conn.Close(ctx)
+	if l.opts.OnVerified != nil {
+		if err := l.opts.OnVerified(ctx, conn); err != nil {
 			return err
 		}
 	}
-	err := l.setDoorbellLocks(ctx, conn, s)
-	if err != nil {
-		_ = conn.Close(ctx) // releases the locks, which may have been taken in spite of the error
-	}
-	return err
+	return setTimeouts(ctx, conn)
 }
 
 // setTimeouts changes timeouts of the PostgreSQL session that LISTENs. It turns off the idle timeout, because the session may be idle for
-// long. It also shortens the TCP timeouts. If the relay's host disappears, PostgreSQL then soon ends the session and releases the doorbell
-// lock, and writers stop sending notifications.
+// long. It also shortens the TCP timeouts. If the relay's host disappears, PostgreSQL then soon ends the session, whose unread
+// notifications would fill its queue.
 //
 // Call setTimeouts only after the first ping has arrived. The ping shows that there is no pooler in transaction mode, which would use the
 // session with the changed timeouts for other clients, too.

@@ -3,77 +3,54 @@ package listener
 import (
 	"context"
 	"time"
-
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Subscription receives the notifications of one outbox. Any goroutine may call its methods.
+// Subscription tells one outbox when it may have news. Any goroutine may call its methods.
 type Subscription struct {
 	listener *Listener
 	schema   string
-	lockKey  int64 // of the outbox's doorbell lock
 
-	notified, lockChanged, reconnected chan struct{}
+	notified, connectionChanged chan struct{}
 
-	wantsLock bool // whether to hold the doorbell lock; guarded by listener.mu
+	// known is a value of the outbox's counter. All commits up to this one have ended, and the outbox was woken afterwards. Listener.mu
+	// guards it.
+	known int64
 }
 
-// Subscribe begins to receive the notifications of the outbox in a schema, before or during Run. A schema can have one Subscription at a time.
-func (l *Listener) Subscribe(schema string) *Subscription {
-	s := &Subscription{
-		listener: l, schema: schema, lockKey: sql.DoorbellLockKey(schema),
-		notified: make(chan struct{}, 1), lockChanged: make(chan struct{}, 1), reconnected: make(chan struct{}, 1),
-	}
+// NewSubscription returns a Subscription for the outbox in a schema. It receives nothing until Open is called.
+func (l *Listener) NewSubscription(schema string) *Subscription {
+	return &Subscription{listener: l, schema: schema, notified: make(chan struct{}, 1), connectionChanged: make(chan struct{}, 1)}
+}
+
+// Open begins the subscription, before or during Run. The caller has to poll once afterwards. A schema can have one open Subscription at a
+// time.
+func (s *Subscription) Open() {
+	l := s.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.subscriptions[schema] = s
+	l.subscriptions[s.schema], l.countersExpireAt = s, time.Now()
 	if _, isDown := l.outage.Age(); isDown {
-		signal(s.lockChanged)
+		signal(s.connectionChanged)
 	}
-	return s
+	signal(l.checkRequested) // a writer may be committing whose notifier has ended before
 }
 
-// Close ends the subscription. The doorbell lock is released soon after.
+// Close ends the subscription.
 func (s *Subscription) Close() {
-	s.RequestNotifications(false)
-	s.listener.mu.Lock()
-	defer s.listener.mu.Unlock()
-	delete(s.listener.subscriptions, s.schema)
+	l := s.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.subscriptions, s.schema)
+	l.countersExpireAt = time.Now()
 }
 
-// Notified returns a channel that receives a value when a writer or another relay has sent a notification. Another relay sends one when it
-// has more events than it can publish, and needs help.
+// Notified returns a channel that receives a value after a writer has committed to the outbox, whether it has notified or not. It also does
+// so when an operator or another relay has made events due.
 func (s *Subscription) Notified() <-chan struct{} { return s.notified }
 
-// LockChanged returns a channel that receives a value when the Listener has taken or released the doorbell lock, and when its connection is
-// lost. Writers send notifications only while a relay holds this lock.
-func (s *Subscription) LockChanged() <-chan struct{} { return s.lockChanged }
-
-// Reconnected returns a channel that receives a value when a new connection LISTENs. The relay has to look for events then, because
-// notifications may have been lost before.
-func (s *Subscription) Reconnected() <-chan struct{} { return s.reconnected }
-
-// RequestNotifications sets whether writers should send notifications. The relay needs them only while it sleeps. The change takes effect
-// some time after the call. WritersNotify reports whether writers send notifications now.
-func (s *Subscription) RequestNotifications(wanted bool) {
-	s.listener.mu.Lock()
-	defer s.listener.mu.Unlock()
-	if s.wantsLock != wanted {
-		s.wantsLock = wanted
-		signal(s.listener.pingRequested)
-	}
-}
-
-// WritersNotify reports whether writers send notifications, as RequestNotifications(true) has requested. Transactions with an id below
-// firstNotifyingXID may have inserted events before that, and so without a notification.
-func (s *Subscription) WritersNotify() (firstNotifyingXID uint64, ok bool) {
-	s.listener.mu.Lock()
-	defer s.listener.mu.Unlock()
-	if session := s.listener.session; session != nil && s.wantsLock {
-		firstNotifyingXID, ok = session.doorbells[s.lockKey]
-	}
-	return firstNotifyingXID, ok
-}
+// ConnectionChanged returns a channel that receives a value when notifications begin or cease to arrive. RoundTrip tells which. The caller
+// has to poll then, because notifications may have been lost.
+func (s *Subscription) ConnectionChanged() <-chan struct{} { return s.connectionChanged }
 
 // RoundTrip is [Listener.RoundTrip].
 func (s *Subscription) RoundTrip() (roundTrip time.Duration, connected bool) {
@@ -86,5 +63,25 @@ func (s *Subscription) NotifyOthers(ctx context.Context) error {
 	if s.listener.currentSuspendReason() != nil {
 		return nil
 	}
-	return s.listener.opts.Notify(ctx, sql.Channel, s.schema+senderSeparator+s.listener.id)
+	return s.listener.notify(ctx, s.schema)
+}
+
+// recordNotification wakes the outbox. number is the value that the notifying writer got from the counter, or 0 for another sender. If no
+// commit lies between it and the known ones, the next check need not wake the outbox again. The caller holds Listener.mu.
+func (s *Subscription) recordNotification(number int64) {
+	signal(s.notified)
+	if number == s.known+1 {
+		s.known = number
+	}
+}
+
+// recordCounter handles the value of the counter that a check has read. isCommitting reports whether a writer held the outbox's commit lock
+// after that. The caller holds Listener.mu.
+func (s *Subscription) recordCounter(value int64, isCommitting bool) {
+	if isOnlyCommitRunning := isCommitting && value == s.known+1; value != s.known && !isOnlyCommitRunning {
+		signal(s.notified)
+	}
+	if !isCommitting {
+		s.known = value
+	}
 }

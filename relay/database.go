@@ -75,7 +75,7 @@ func (d *database) withConnections(ctx context.Context, serve func() error) (err
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {
 				return connection.Open(ctx, cmp.Or(d.listenConfig, d.poolConfig))
 			},
-			Notify: d.pool.Notify, OnVerified: d.pool.LockPresence, Logger: log,
+			UseConn: d.pool.Use, OnVerified: d.pool.LockPresence, Logger: log,
 		})
 		d.startListening = sync.OnceFunc(func() { goroutines.Go(func() { d.listener.Run(ctx) }) })
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -25,28 +26,23 @@ import (
 
 // outbox contains the parts of a relay that work on one outbox table.
 type outbox struct {
-	config     *Config
-	schema     string
-	isMatch    bool        // whether a pattern has found the schema
-	isChecked  atomic.Bool // whether the schema was found to contain an outbox that may be used
-	db         *database
-	scanner    *scanner.Scanner
-	publisher  *publisher.Publisher
-	dispatcher *dispatch.Relay
-	setup      *setupCheck
-	metrics    *prometheus.Registry // one collector for all metrics, so that either all or none are registered
-	jobs       []periodic.Job       // beside those of the dispatcher
+	config       *Config
+	schema       string
+	isMatch      bool        // whether a pattern has found the schema
+	isChecked    atomic.Bool // whether the schema was found to contain an outbox that may be used
+	db           *database
+	scanner      *scanner.Scanner
+	publisher    *publisher.Publisher
+	subscription *listener.Subscription // nil with Config.PollOnly
+	dispatcher   *dispatch.Relay
+	setup        *setupCheck
+	metrics      *prometheus.Registry // one collector for all metrics, so that either all or none are registered
+	jobs         []periodic.Job       // beside those of the dispatcher
 }
 
 // runOutbox relays the events of one outbox until ctx is done. It returns a *sql.SchemaError if it can't use the schema.
 func (r *Relay) runOutbox(ctx context.Context, m *member) error {
-	var notifications dispatch.Listener // nil with Config.PollOnly
-	if m.db.listener != nil {
-		subscription := m.db.listener.Subscribe(m.schema)
-		defer subscription.Close()
-		notifications = subscription
-	}
-	o, err := r.newOutbox(m, notifications)
+	o, err := r.newOutbox(m)
 	if err != nil {
 		return err
 	}
@@ -61,7 +57,7 @@ func (r *Relay) runOutbox(ctx context.Context, m *member) error {
 }
 
 // newOutbox creates the parts, and connects them with each other.
-func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, error) {
+func (r *Relay) newOutbox(m *member) (*outbox, error) {
 	c := &m.config
 	pub, err := c.newPublisher(m.name)
 	if err != nil {
@@ -92,8 +88,11 @@ func (r *Relay) newOutbox(m *member, notifications dispatch.Listener) (*outbox, 
 			return c.Trace(a)
 		}
 	}
-	table := dispatch.Table{
-		Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport, CountWaitingCommits: m.db.pool.CountWaitingCommits,
+	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
+	var notifications dispatch.Listener
+	if m.db.listener != nil {
+		o.subscription = m.db.listener.NewSubscription(m.schema)
+		notifications = o.subscription
 	}
 	o.dispatcher = dispatch.New(options, table, pub, notifications)
 	o.setup = newSetupCheck(sc, m.schema, m.db, c.Logger)
@@ -124,7 +123,9 @@ func (o *outbox) run(ctx context.Context) error {
 	if ctx.Err() == nil {
 		connectBroker()
 		goroutines.Go(func() { periodic.Run(connCtx, append(o.jobs, o.versionJob(stop))...) })
-		if o.db.listener != nil {
+		if o.subscription != nil {
+			o.subscription.Open()
+			defer o.subscription.Close()
 			o.db.startListening()
 		}
 		unmarked = o.dispatcher.Run(ctx)

@@ -36,7 +36,6 @@ type Claim struct {
 
 // DatabaseState is information about the database that a claim of new events returns together with the events.
 type DatabaseState struct {
-	Xmin      uint64         // all transactions with a lower id (xid) have ended
 	DueLanes  []Lane         // the lanes with events that ClaimDue can claim now
 	NextDue   *time.Duration // time until the next event of another lane is due; nil if there is none
 	MayResume bool           // whether events may wait for a pause that has ended; if so, call ResumeEvents
@@ -44,9 +43,7 @@ type DatabaseState struct {
 	MayHaveClaims     bool // whether any relay may have claimed events; if so, call TakeOver
 	MayHaveLostWrites bool // whether this is the first claim after the start, a crash of the server or a fail-over; if so, call Sweep
 
-	Xmax             uint64 // one more than the highest id of a transaction that has ended, on the whole server
-	OpenTransactions int    // number of open write transactions on the whole server
-	LastSequence     int64  // the highest sequence number that was assigned, also by open transactions
+	LastSequence int64 // the highest sequence number that was assigned, also by open transactions
 }
 
 // ClaimNew claims new events in the order of their sequence numbers. It searches from the frontier, which is where the last claim ended, or
@@ -89,10 +86,8 @@ func (s *Scanner) ClaimNew(ctx context.Context, fromStart bool, limit Limit) (Cl
 		return claim, DatabaseState{}, err
 	}
 	p.highestChanged, p.limited = result.highestSequence, result.More
-	state.Xmin, state.NextDue = p.snapshot.xmin, result.nextDue
+	state.NextDue, state.LastSequence = result.nextDue, p.lastSequence
 	state.MayHaveClaims, state.MayHaveLostWrites = p.oldest > 0, f.polledAt.IsZero()
-	state.Xmax, state.LastSequence = p.snapshot.xmax, p.lastSequence
-	state.OpenTransactions = len(p.snapshot.openXIDs) + int(p.aboveXmax)
 	p.due = firstPositions(heads)
 	state.addLanes(heads, p.now)
 	if f.isAheadOf(&p) {

@@ -12,8 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // DatabaseOptions configure a Database.
@@ -145,30 +143,4 @@ func (d *Database) useConn(ctx context.Context, conn *pgx.Conn, use func(*pgx.Co
 		d.resetPool()
 	}
 	return err
-}
-
-// Notify sends a notification to the sessions that listen on channel.
-func (d *Database) Notify(ctx context.Context, channel, payload string) error {
-	err := d.Use(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "select pg_catalog.pg_notify($1, $2)", channel, payload)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("sending a notification: %w", err)
-	}
-	return nil
-}
-
-// CountWaitingCommits returns the number of transactions on the server that wait for the lock that NOTIFY takes at commit.
-func (d *Database) CountWaitingCommits(ctx context.Context) (waiting int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
-	defer cancel()
-	err = d.Use(ctx, func(conn *pgx.Conn) error {
-		waiting, err = sql.QueryOne(ctx, conn, sql.ForDatabase().CountWaitingCommits, nil, pgx.RowTo[int])
-		return err
-	})
-	if err != nil {
-		return 0, fmt.Errorf("reading pg_locks: %w", err)
-	}
-	return waiting, nil
 }

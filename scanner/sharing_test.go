@@ -104,7 +104,7 @@ func TestOutboxesInTroubleLeaveASpareConnection(t *testing.T) {
 	db.eventually("the statements have their connections", func() bool { return d.pool.Stat().AcquiredConns() >= MinConns-1 })
 	healthyCtx, stop := context.WithTimeout(ctx, statementTimeout)
 	defer stop()
-	if err := d.Notify(healthyCtx, "test", ""); err != nil {
+	if err := d.Use(healthyCtx, func(conn *pgx.Conn) error { return conn.Ping(healthyCtx) }); err != nil {
 		t.Error(err)
 	}
 }

@@ -25,7 +25,7 @@ begin
   -- functions.
 
   -- The migration has done this, but a dump without privileges (pg_dump --no-acl) loses it.
-  revoke execute on function outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
+  revoke execute on function outbox.notify_relays, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
 
   -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
   -- producers. They may cancel scheduled events, but can't read events.
@@ -35,11 +35,11 @@ begin
     on outbox.events to outbox_writer;
   grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel to outbox_writer;
 
-  -- For the relay. It claims and marks events (select, update), and it prunes (delete). It reads the sequence to find out
-  -- where the next claim has to start.
+  -- For the relay. It claims and marks events (select, update), and it prunes (delete). It reads the sequences to find out
+  -- where the next claim has to start, and whether writers have committed.
   grant usage on schema outbox to outbox_relay;
   grant select, update, delete on outbox.events to outbox_relay;
-  grant select on sequence outbox.events_sequence_seq to outbox_relay;
+  grant select on sequence outbox.events_sequence_seq, outbox.commits to outbox_relay;
   grant select on outbox.schema_version, outbox.pauses to outbox_relay;
   grant select, insert, update, delete on outbox.relays to outbox_relay; -- the relay saves its reports there
   grant select, insert, update, delete on outbox.bookmarks to outbox_relay;

@@ -76,7 +76,6 @@ do $$ declare
   key constant pg_catalog.text := 'key';
   ids pg_catalog.uuid[];
 begin
-  alter table outbox.events alter rang set default true;
   ids := array(select outbox.enqueue('order', '1', 'order.placed', '{}', ordering_key => key,
                                      available_at => clock_timestamp() + interval '1 hour' * (n = 1)::int) from generate_series(1, 4) n);
   update outbox.events set ordered_from = null where id = ids[1]; -- as if it were due in a moment

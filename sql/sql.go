@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"embed"
-	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -82,7 +81,9 @@ func templateData(schema string) map[string]any {
 		"clock_tolerance":          "3 seconds", // how far the clock of a producer may be ahead of the database's
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
-		"doorbell":                 DoorbellLockKey(schema),
+		"commit_class":             commitLockClass,
+		"notifier_class":           notifierLockClass,
+		"commits_literal":          quoteLiteral(pgx.Identifier{schema, "commits"}.Sanitize()),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
 		"schema_literal":           quoteLiteral(schema),
 		"presence":                 presenceLockClass,
@@ -94,19 +95,16 @@ func templateData(schema string) map[string]any {
 	}
 }
 
-// Channel is the channel of all notifications. A writer's payload is the schema of its outbox.
+// Channel is the channel of all notifications. A payload begins with the schema of an outbox. A writer adds a line break and the number of
+// its commit.
 const Channel = "outbox_relay"
 
-// presenceLockClass is the first key of the advisory locks that show which relays are alive. The second is the number of the relay.
-const presenceLockClass = 0x6f757462 // "outb"
-
-// DoorbellLockKey returns the key of the advisory lock that a relay holds while it sleeps, that is, while it waits for a notification
-// instead of polling. Writers try this lock to find out whether they have to notify the relay (docs/design.md, "The doorbell"). The key is
-// computed in Go, because PostgreSQL would compute it again for each event.
-func DoorbellLockKey(schema string) int64 {
-	sum := sha256.Sum256([]byte("outbox-relay doorbell " + schema))
-	return int64(binary.BigEndian.Uint64(sum[:8]))
-}
+// The first halves of the keys of advisory locks, which pg_locks shows as classid.
+const (
+	presenceLockClass = 0x6f757462 // "outb": a relay is alive; the second half is its number
+	commitLockClass   = 0x6f757463 // "outc": a writer is committing; the second half is the oid of the outbox's sequence commits
+	notifierLockClass = 0x6f75746e // "outn": a writer notifies; the second half is the time in seconds
+)
 
 // ApplicationName returns the application_name for the database sessions of a relay. instance is the relay's name, which is the last part.
 // The first part depends only on the schema, so other processes can find the relays of a schema. Sessions that many outboxes share have the

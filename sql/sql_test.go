@@ -3,7 +3,6 @@ package sql_test
 import (
 	"bytes"
 	"context"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -201,112 +200,13 @@ func TestXidComesBeforeTheSequence(t *testing.T) {
 		if pg_current_xact_id_if_assigned() is null then raise 'no xid yet'; end if; return gen_random_uuid(); end $$`)
 	exec(t, conn, "alter table outbox.events alter id set default pg_temp.id()") // evaluated together with the sequence
 	exec(t, conn, insert)
-	exec(t, conn, "alter table outbox.events alter rang set default false")
+	exec(t, conn, "alter table outbox.events alter redeliveries set default 0")
 	for range 10 { // the sequence itself sometimes gets an xid, for example after a checkpoint
 		if _, err := conn.Exec(t.Context(), insert); err != nil {
 			return
 		}
 	}
 	t.Error("without that default it has one, too: the test shows nothing")
-}
-
-// Writers notify only while a relay holds the doorbell's lock, however they insert events and whatever their search_path is.
-func TestDoorbell(t *testing.T) {
-	t.Parallel()
-	url := stacktest.NewDatabase(t)
-	writer, relay := open(t, url), open(t, url)
-	for _, schema := range []string{"outbox", "Other"} {
-		if err := sql.Migrate(t.Context(), writer, schema, nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	exec(t, writer, `create schema evil;
-		create function evil.pg_notify(text, text) returns void language plpgsql as $$ begin raise 'called'; end $$;
-		create function evil.pg_try_advisory_lock(bigint) returns bool language plpgsql as $$ begin raise 'called'; end $$;
-		create function evil.hashtextextended(text, bigint) returns bigint language plpgsql as $$ begin raise 'called'; end $$;`)
-	exec(t, relay, "listen "+sql.Channel)
-
-	ways := map[string]func(){
-		"insert":    func() { exec(t, writer, insert) },
-		"many rows": func() { exec(t, writer, insert+`, ('order', '2', 'order.placed', '{}')`) },
-		"enqueue":   func() { exec(t, writer, `select outbox.enqueue('order', '1', 'order.placed', '{}')`) },
-		"search_path": func() {
-			exec(t, writer, "set search_path = evil, pg_catalog")
-			exec(t, writer, insert)
-			exec(t, writer, "reset search_path")
-		},
-		"no search_path": func() {
-			exec(t, writer, "set search_path = ''")
-			exec(t, writer, insert)
-			exec(t, writer, "reset search_path")
-		},
-		"copy": func() {
-			rows := pgx.CopyFromRows([][]any{{"order", "1", "order.placed", []byte("{}")}})
-			columns := []string{"aggregate_type", "aggregate_id", "event_type", "payload"}
-			if _, err := writer.CopyFrom(t.Context(), pgx.Identifier{"outbox", "events"}, columns, rows); err != nil {
-				t.Fatal(err)
-			}
-		},
-	}
-	heard := func() (schemas []string) {
-		t.Helper()
-		exec(t, writer, "select pg_notify('outbox_relay', 'up to here')")
-		for {
-			n, err := relay.WaitForNotification(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			if n.Payload == "up to here" {
-				return schemas
-			}
-			schemas = append(schemas, n.Payload)
-		}
-	}
-	for name, write := range ways {
-		write()
-		if got := heard(); len(got) != 0 {
-			t.Errorf("%s while nobody sleeps: %q", name, got)
-		}
-		exec(t, relay, "select pg_advisory_lock_shared($1)", sql.DoorbellLockKey("outbox"))
-		write()
-		if got := heard(); !slices.Equal(got, []string{"outbox"}) {
-			t.Errorf("%s while a relay sleeps: %q", name, got)
-		}
-		exec(t, writer, strings.Replace(insert, "outbox", `"Other"`, 1))
-		if got := heard(); len(got) != 0 {
-			t.Errorf("%s: an insert into another outbox rings %q", name, got)
-		}
-		exec(t, relay, "select pg_advisory_unlock_shared($1)", sql.DoorbellLockKey("outbox"))
-	}
-	if held := one[int](t, writer, "select count(*) from pg_locks where locktype = 'advisory' and database = "+
-		"(select oid from pg_database where datname = current_database())"); held != 0 {
-		t.Errorf("%d advisory locks are left", held)
-	}
-}
-
-// See two-phase commit in docs/operations.md.
-func TestTransactionsCanBePreparedWithoutTheBell(t *testing.T) {
-	t.Parallel()
-	url := stacktest.NewDatabase(t)
-	writer, relay := open(t, url), open(t, url)
-	if err := sql.Migrate(t.Context(), writer, "outbox", nil); err != nil {
-		t.Fatal(err)
-	}
-	exec(t, relay, "select pg_advisory_lock_shared($1)", sql.DoorbellLockKey("outbox"))
-	prepare := func() error {
-		exec(t, writer, "begin")
-		exec(t, writer, insert)
-		_, err := writer.Exec(t.Context(), "prepare transaction 'outbox'")
-		return err
-	}
-	if err := prepare(); err == nil || !strings.Contains(err.Error(), "NOTIFY") {
-		t.Errorf("after the bell rang: %v", err)
-	}
-	exec(t, writer, "alter table outbox.events disable trigger events_doorbell")
-	if err := prepare(); err != nil {
-		t.Fatal(err)
-	}
-	exec(t, writer, "commit prepared 'outbox'")
 }
 
 func TestEnqueue(t *testing.T) {

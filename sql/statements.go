@@ -44,15 +44,15 @@ func ForRelay(schema string) (*Statements, error) { return load[Statements](temp
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
-	CountWaitingCommits string
-	FindExposures       string
-	FindLock            string
-	FindLockHolders     string
-	FindSchemas         string
-	InspectSchema       string
-	LockPresence        string
-	SetDoorbells        string
-	Setup               string
+	CheckCommits    string
+	FindCounters    string
+	FindExposures   string
+	FindLock        string
+	FindLockHolders string
+	FindSchemas     string
+	InspectSchema   string
+	LockPresence    string
+	Setup           string
 }
 
 // ForDatabase returns the DatabaseStatements. Do not change them.
@@ -108,6 +108,7 @@ type DoctorStatements struct {
 	AdvanceSequence      string
 	DoctorHolders        string
 	DoctorSchemaCreators string
+	DoctorWakeupLocks    string
 }
 
 // ForDoctor returns the DoctorStatements for a schema.

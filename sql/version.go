@@ -40,6 +40,7 @@ func (e *SchemaError) Error() string {
 type schemaContents struct {
 	UntrustedOwner *string // quoted; nil if the owner is trusted
 	VersionKind    *string // pg_class.relkind of schema_version; nil if that does not exist
+	IsOlderForm    bool    // whether the table has a column that only builds before the first release have created
 }
 
 // inspectSchema reports whether a schema contains an outbox. It returns a *SchemaError if the schema must be left alone.
@@ -52,6 +53,10 @@ func inspectSchema(ctx context.Context, db Database, schema string) (hasOutbox b
 		return false, &SchemaError{Schema: schema, refusal: untrustedOwnerRefusal(*c.UntrustedOwner)}
 	case c.VersionKind != nil && *c.VersionKind != "v":
 		return false, &SchemaError{Schema: schema, refusal: "belongs to another program, because its schema_version is not a view: choose another --schema"}
+	case c.VersionKind != nil && c.IsOlderForm:
+		return false, &SchemaError{Schema: schema, refusal: "was created by an earlier build, before the first release, and can't be upgraded. " +
+			"Keep it and its relay running, create a new outbox with `outbox-relay migrate --schema NEW`, and change the producers to that one " +
+			"(docs/setup.md, \"From a build before the first release\")"}
 	}
 	return c.VersionKind != nil, nil
 }

@@ -50,7 +50,7 @@ var wakeTexts = map[string]string{
 	"due":       "a relay that looked when it was due",
 	"start":     "a relay that had just started",
 	"reconnect": "a relay that had just reconnected to PostgreSQL or RabbitMQ",
-	"poll":      "a relay that was awake",
+	"poll":      "a relay that polled, because its listener was not connected",
 	"backlog":   "a relay that had more events than it could send at once",
 	"bulk":      "a relay that had capacity left beside live events",
 }
@@ -67,10 +67,7 @@ func (d *Detail) explainLateClaim() string {
 	case "notify", "poll":
 		return "its transaction was probably open for so long: a relay looks as soon as it has committed"
 	case "scan":
-		if d.RelayNotified {
-			return "no notification came, though a relay slept: was the events_doorbell trigger disabled? The relay's log of that time says more"
-		}
-		return "no relay listened for notifications when it was inserted (--wake=none, or the listener was down)"
+		return "no notification came: it was switched off or lost, or no relay listened. The relay's log of that time says which"
 	case "start":
 		return "no relay was running, or none had time for it"
 	case "reconnect":

@@ -24,9 +24,8 @@ func TestDelay(t *testing.T) {
 	}{
 		"all went well":           {published("notify", "3 ms", "2 ms", "0"), 0.001, 0.002, "notification", ""},
 		"long transaction":        {published("notify", "10 s", "2 ms", "0"), 9.998, 0.002, "notification", "transaction"},
-		"trigger disabled":        {published("scan", "4.08 s", "10 ms", "0", "rang", "true"), 4.07, 0.01, "scan", "events_doorbell trigger"},
-		"nobody listened":         {published("scan", "4.08 s", "10 ms", "0", "rang", "false"), 4.07, 0.01, "scan", "no relay listened"},
-		"scan was a moment first": {published("scan", "8 ms", "7 ms", "0", "rang", "true"), 0.001, 0.007, "scan", ""},
+		"trigger disabled":        {published("scan", "4.08 s", "10 ms", "0"), 4.07, 0.01, "scan", "no notification came"},
+		"scan was a moment first": {published("scan", "8 ms", "7 ms", "0"), 0.001, 0.007, "scan", ""},
 		"no relay ran":            {published("start", "1 hour", "1 s", "900 ms"), 3599, 0.1, "started", "no relay was running"},
 		"database was away":       {published("reconnect", "1 min", "0", "0"), 60, 0, "reconnected", "was away"},
 		"backlog":                 {published("backlog", "1 min", "0", "0"), 60, 0, "more events", "many events"},
@@ -41,7 +40,7 @@ func TestDelay(t *testing.T) {
 			published("due", "1 min", "1 ms", "0", "ordering_key", "'k'", "held_at", "now()"), 59.999, 0.001, "due", "earlier event with the same ordering key",
 		},
 		"the producer's clock was ahead": {
-			published("scan", "4.1 s", "10 ms", "0", "rang", "true", "due_at", "timestamptz '2026-01-02 12:00+00' - interval '4 s'"),
+			published("scan", "4.1 s", "10 ms", "0", "due_at", "timestamptz '2026-01-02 12:00+00' - interval '4 s'"),
 			3.99, 0.01, "scan", "no notification came",
 		},
 		"scheduled": {published("due", "1 hour", "1 ms", "0", "due_at", "timestamptz '2026-01-02 12:00+00' - interval '2 ms'"), 0.001, 0.001, "due", ""},

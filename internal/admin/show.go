@@ -24,19 +24,19 @@ type Detail struct {
 	Properties     json.RawMessage `json:"properties"`
 	Mandatory      *bool           `json:"mandatory"` // whether the event needs a queue; null if the relay's settings decide
 	Payload        Payload         `json:"payload"`
-	ClaimID        *string         `json:"claim_id"`              // id of the current claim, or of the claim that published the event
-	ClaimExpiresAt *time.Time      `json:"claim_expires_at"`      // when the lease of a PUBLISHING event ends
-	LeaseExpiries  int             `json:"lease_expiries"`        // number of attempts during which the relay died or was stopped
-	DueAt          *time.Time      `json:"due_at"`                // for a scheduled or redelivered event, when it became due; otherwise null
-	ClaimedAt      *time.Time      `json:"claimed_at"`            // when the event was last claimed
-	FirstPublished *time.Time      `json:"first_published_at"`    // first published_at, if the event was redelivered since; otherwise null
-	Wake           *string         `json:"wake"`                  // how a relay found the event, such as "notify"
-	Delay          *Delay          `json:"delay"`                 // how long it took to publish the event; null if unknown or not PUBLISHED
-	HeldAt         *time.Time      `json:"held_at"`               // when a relay first found that the event waits for an earlier one
-	Earlier        *EarlierEvent   `json:"earlier_event"`         // the event that this one waits for, if it is held; otherwise null
-	Pauses         []Pause         `json:"pauses"`                // the pauses that stop this event, or the one that it waits for
-	WaitingEvents  int             `json:"waiting_events"`        // number of events that wait for this one, at most MaxCountedWaiting
-	RelayNotified  bool            `json:"rang"`                  // whether the insert notified a relay; it does so only if a relay is idle
+	ClaimID        *string         `json:"claim_id"`           // id of the current claim, or of the claim that published the event
+	ClaimExpiresAt *time.Time      `json:"claim_expires_at"`   // when the lease of a PUBLISHING event ends
+	LeaseExpiries  int             `json:"lease_expiries"`     // number of attempts during which the relay died or was stopped
+	DueAt          *time.Time      `json:"due_at"`             // for a scheduled or redelivered event, when it became due; otherwise null
+	ClaimedAt      *time.Time      `json:"claimed_at"`         // when the event was last claimed
+	FirstPublished *time.Time      `json:"first_published_at"` // first published_at, if the event was redelivered since; otherwise null
+	Wake           *string         `json:"wake"`               // how a relay found the event, such as "notify"
+	Delay          *Delay          `json:"delay"`              // how long it took to publish the event; null if unknown or not PUBLISHED
+	HeldAt         *time.Time      `json:"held_at"`            // when a relay first found that the event waits for an earlier one
+	Earlier        *EarlierEvent   `json:"earlier_event"`      // the event that this one waits for, if it is held; otherwise null
+	Pauses         []Pause         `json:"pauses"`             // the pauses that stop this event, or the one that it waits for
+	WaitingEvents  int             `json:"waiting_events"`     // number of events that wait for this one, at most MaxCountedWaiting
+
 	Timeline       []TimelineEntry `json:"timeline"`              // failed attempts, redeliveries and the discard, the oldest first
 	DroppedEntries int             `json:"timeline_dropped"`      // number of old entries that were dropped to limit the timeline's length
 	Now            time.Time       `json:"now"`                   // the time of the database's clock

@@ -58,7 +58,7 @@ func (d *dispatcher) publishNotified(ctx, drainCtx context.Context, wake wakeUp,
 		return false, d.claimTimeout.adjust(claimCtx, d.opts.Lease, err)
 	}
 	d.opts.Metrics.observeClaim(began)
-	d.schedule.recordShortcut(began, len(claim.Events))
+	d.schedule.recordShortcut(began)
 	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason)
 	return true, nil
 }

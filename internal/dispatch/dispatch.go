@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// notifyOthersInterval is the minimum time between two notifications with which a busy relay asks other relays to claim events, too.
+	// notifyOthersInterval is the minimum time between two notifications with which a relay with a backlog asks other relays to claim events, too.
 	notifyOthersInterval = 100 * time.Millisecond
 	// notifyOthersTimeout is the timeout for notifying the other relays. It is short, because they find the events with their next scan
 	// anyway.
@@ -75,13 +75,12 @@ func (d *dispatcher) dispatch(ctx, drainCtx context.Context) {
 		}
 		claimRetry.recordSuccess()
 		d.recordActivity(wake, claim, state)
-		wake = d.awaitWakeUp(ctx, wake, claim, state)
+		wake = d.awaitWakeUp(ctx, wake, claim)
 	}
 }
 
-// awaitBroker waits until events can be published to RabbitMQ, or ctx is done. Meanwhile the relay claims nothing, so awaitBroker asks
-// writers not to notify it. awaitBroker returns the reason for the next poll: ReasonReconnect if RabbitMQ was lost and is back, otherwise
-// the parameter wake.
+// awaitBroker waits until events can be published to RabbitMQ, or ctx is done. It returns the reason for the next poll:
+// ReasonReconnect if RabbitMQ was lost and is back, otherwise the parameter wake.
 func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 	ready := d.broker.Ready()
 	select {
@@ -89,12 +88,10 @@ func (d *dispatcher) awaitBroker(ctx context.Context, wake wakeUp) wakeUp {
 		return wake
 	default:
 	}
-	d.listener.RequestNotifications(false)
 	select {
 	case <-ready:
 	case <-ctx.Done():
 	}
-	d.schedule.setBusy(true)
 	if wake.reason == ReasonStart {
 		return wake
 	}
@@ -106,7 +103,7 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 	began := time.Now()
 	fullScan := d.needsFullScan(began)
 	limit.DueWithin = 2 * d.ScanInterval() // the next poll is earlier than that
-	pollsOften := d.schedule.busy || wake.reason == ReasonNotify && began.Sub(d.claimedAt) < shortLookAhead/2
+	pollsOften := began.Sub(d.claimedAt) < shortLookAhead/2
 	if pollsOften {
 		limit.DueWithin = shortLookAhead
 	}
@@ -120,13 +117,12 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 	if state.MayHaveClaims {
 		signal(d.mayHaveClaims)
 	}
-	d.watchCommits(began, state)
 	d.schedule.recordPoll(began, claim, state)
 	if pollsOften {
 		d.schedule.followUpBy(began.Add(shortLookAhead))
 	}
 	d.publish(ctx, drainCtx, claim, scanner.ClaimLane, wake.reason) // like those of this lane, new events may use the whole window
-	if _, writersNotify := d.listener.WritersNotify(); writersNotify && wake.isScanAfterSleep() && len(claim.Events) > 0 {
+	if _, listens := d.listener.RoundTrip(); listens && wake.isScanAfterSleep() && len(claim.Events) > 0 {
 		d.unnotified += len(claim.Events)
 		if d.graceEnded == nil {
 			d.graceEnded = time.After(notificationGrace)
@@ -143,7 +139,7 @@ func (d *dispatcher) poll(ctx, drainCtx context.Context, wake wakeUp, limit scan
 			return claim, state, err
 		}
 	}
-	if d.schedule.busy && claim.More && began.Sub(d.othersNotifiedAt) > notifyOthersInterval {
+	if claim.More && began.Sub(d.othersNotifiedAt) > notifyOthersInterval {
 		d.othersNotifiedAt = began
 		d.notifyOtherRelays(drainCtx)
 	}

@@ -13,7 +13,6 @@ import (
 func (r *Relay) jobs() []periodic.Job {
 	return []periodic.Job{
 		r.scanJob(),
-		r.waitingCommitsJob(),
 		r.sweepJob(),
 		periodic.EachSecond(r.retryRefused),
 		periodic.EachSecond(func(context.Context) { r.eventLog.Flush(); r.window.shrink() }),

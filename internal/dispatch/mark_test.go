@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 // Many events with the same cause have one line, with one of them as the example.
@@ -33,7 +34,7 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 			var log bytes.Buffer
 			r := New(Options{Policy: policy, Logger: slog.New(slog.NewTextHandler(&log, nil)), Metrics: newTestMetrics()}, Table{}, nil, nil)
 			for range 30 {
-				b := &batch{claim: claimed(10), reason: test.reason, confirmedAt: time.Now(), outcomes: make([]event.Outcome, 10)}
+				b := &batch{claim: scanner.Claim{Events: make([]event.Event, 10)}, reason: test.reason, confirmedAt: time.Now(), outcomes: make([]event.Outcome, 10)}
 				var marks []event.Mark
 				for i := range b.claim.Events {
 					b.claim.Events[i] = event.Event{ID: uuid.New(), LagAtClaim: test.before, ClaimedAt: b.confirmedAt.Add(-test.after)}

@@ -18,8 +18,7 @@
 //
 //	batch    events that were claimed together, and are published and marked together
 //	mark     to write the outcomes of events to the table
-//	sleep    to wait until a writer notifies the relay or the scan interval is over; writers do not notify a relay that is awake
-//	doorbell the notification with which a writer wakes a sleeping relay (docs/design.md)
+//	sleep    to wait until the listener wakes the relay or the scan interval is over
 //	frontier the sequence number up to which the relay has polled the table (docs/design.md)
 //	lane     a group of due events with its own share of the window (scanner.Lane)
 //	suspect  an event that may have crashed the relays that claimed it before
@@ -73,8 +72,6 @@ type Table struct {
 	Prune func(ctx context.Context) (pruned scanner.PruneResult, wait time.Duration, err error)
 	// SaveReport saves the relay's report about itself, which `outbox-relay status` prints.
 	SaveReport func(ctx context.Context, report event.Report) error
-	// CountWaitingCommits returns the number of transactions that wait for the lock that NOTIFY takes at commit.
-	CountWaitingCommits func(ctx context.Context) (int, error)
 }
 
 // Await waits until RabbitMQ has answered for all events of one call of Publish, and returns their outcomes in the same order. If ctx is
@@ -90,17 +87,11 @@ type Broker interface {
 	Publish(ctx context.Context, events []event.Event) Await
 }
 
-// Listener receives the notifications with which writers wake the relay when they insert events. While the relay sleeps, it also holds a
-// lock in PostgreSQL that makes writers notify. Without this lock they do not, because notifications slow them down.
+// Listener says when the outbox may have news.
 type Listener interface {
-	Notified() <-chan struct{}              // receives a value when a writer or another relay has notified this one
-	Reconnected() <-chan struct{}           // receives a value when the listener has reconnected; notifications may have been lost
-	LockChanged() <-chan struct{}           // receives a value when the lock that makes writers notify was taken, released or lost
-	RequestNotifications(wanted bool)       // takes this lock if wanted is true, else releases it; returns before this is done
+	Notified() <-chan struct{}              // receives a value when a writer has committed, or somebody has made events due
+	ConnectionChanged() <-chan struct{}     // receives a value when notifications begin or cease to arrive
 	NotifyOthers(ctx context.Context) error // notifies the other relays
-	// WritersNotify reports whether writers notify the relay. Transactions with an id below firstNotifyingXID may have inserted events before
-	// that, and so without a notification.
-	WritersNotify() (firstNotifyingXID uint64, ok bool)
 	// RoundTrip returns how long the relay's last test notification to itself took, or 0 if none has arrived yet. connected reports whether
 	// notifications arrive now.
 	RoundTrip() (roundTrip time.Duration, connected bool)
@@ -140,9 +131,6 @@ type Relay struct {
 	stats    *stats.Stats
 	finished finishedKeys // ordering keys whose next event may have to be made due
 
-	commitsMayWait chan struct{} // starts waitingCommitsJob
-	commitsWait    atomic.Bool   // set by waitingCommitsJob, and reset by the next poll
-
 	gates     IdleGates
 	wasActive atomic.Bool // whether a poll has shown activity since idleJob last ran
 
@@ -167,7 +155,7 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Relay {
 		opts: opts, table: table, broker: broker, listener: listener,
 		window: newWindow(opts.MaxInFlight, opts.MaxInFlightBytes), mayHaveClaims: make(chan struct{}, 1), sweepNow: make(chan struct{}, 1),
 		outage: databaseOutage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		scanNow: make(chan struct{}, 1), scanEnded: make(chan struct{}, 1), commitsMayWait: make(chan struct{}, 1),
+		scanNow: make(chan struct{}, 1), scanEnded: make(chan struct{}, 1),
 		mayResume: make(chan struct{}, 1), pollNow: make(chan struct{}, 1), reportNow: make(chan struct{}, 1), finished: newFinishedKeys(),
 	}
 	r.scanInterval.Store(int64(opts.ScanInterval))
@@ -229,10 +217,7 @@ func withGrace(ctx context.Context, grace time.Duration) (context.Context, conte
 type noListener struct{}
 
 func (noListener) Notified() <-chan struct{}          { return nil }
-func (noListener) Reconnected() <-chan struct{}       { return nil }
-func (noListener) LockChanged() <-chan struct{}       { return nil }
-func (noListener) RequestNotifications(bool)          {}
-func (noListener) WritersNotify() (uint64, bool)      { return 0, false }
+func (noListener) ConnectionChanged() <-chan struct{} { return nil }
 func (noListener) NotifyOthers(context.Context) error { return nil }
 func (noListener) RoundTrip() (time.Duration, bool)   { return 0, false }
 

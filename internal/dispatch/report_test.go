@@ -106,15 +106,15 @@ func TestPollsMoreOftenWhileTheListenerIsDown(t *testing.T) {
 	}
 }
 
-// switchListener is a listener that can be switched off and on. It never gets the lock, so that the relay has to poll.
+// switchListener is a listener that can be switched off and on.
 type switchListener struct {
 	noListener
 	changed chan struct{}
 	hears   atomic.Bool
 }
 
-func (d *switchListener) LockChanged() <-chan struct{}     { return d.changed }
-func (d *switchListener) RoundTrip() (time.Duration, bool) { return time.Millisecond, d.hears.Load() }
+func (d *switchListener) ConnectionChanged() <-chan struct{} { return d.changed }
+func (d *switchListener) RoundTrip() (time.Duration, bool)   { return time.Millisecond, d.hears.Load() }
 
 func (d *switchListener) turn(on bool) { d.hears.Store(on); d.changed <- struct{}{} }
 

@@ -7,30 +7,12 @@ import (
 )
 
 const (
-	// busyRate is the number of events a second above which the relay polls all the time, instead of sleeping until writers notify it. With
-	// so many events, the notifications would slow the writers down. Events that other relays claim count, too, because all writers have to
-	// notify as long as any relay sleeps.
-	busyRate = 1000
-	// quietRate is the rate below which a busy relay sleeps again. It is lower than busyRate, so that the relay does not switch back and
-	// forth.
-	quietRate = 500
-	// minRateInterval is the minimum time over which the number of events a second is measured.
-	minRateInterval = 50 * time.Millisecond
-	// pollInterval is the time from the start of one poll to the start of the next while the relay is busy. It is also the first and
-	// shortest wait of the back-off.
+	// pollInterval is the time from the start of one poll to the start of the next while news keeps coming, so that a claim takes several
+	// events. It is also the first and shortest wait of the back-off.
 	pollInterval = time.Millisecond
-	// A busy relay that gets only a part of the events polls less often, so that several relays together poll about as often as one.
-	// After each poll it pauses for up to maxSkippedPolls times the poll's duration, but at most for maxPollDelay.
-	maxSkippedPolls = 4
-	maxPollDelay    = 20 * time.Millisecond
 	// A relay that polls often searches only shortLookAhead ahead for due events. Otherwise each poll would read all index entries of a
 	// crowd that an open transaction has scheduled.
 	shortLookAhead = 200 * time.Millisecond
-	// minPollPause is the minimum time from the end of one poll to the start of the next while the relay is busy.
-	minPollPause = pollInterval / 4
-	// Transactions that began before the relay fell asleep may insert events without notifying it. While such a transaction is open, the relay
-	// waits at most maxWaitWithOpenTransaction between two polls.
-	maxWaitWithOpenTransaction = 500 * time.Millisecond
 	// While the listener is down, no notifications arrive, so the relay waits at most maxWaitWithoutListener between two polls, or the scan
 	// interval if that is shorter. The time between full scans does not change.
 	maxWaitWithoutListener = time.Second
@@ -42,28 +24,19 @@ const (
 	maxFullScanInterval = 5 * time.Minute
 )
 
-// schedule decides how long the dispatcher waits between two polls. A busy relay polls every millisecond, and writers do not notify it. A
-// relay with few events sleeps until a writer notifies it or the scan interval is over. While writers may still insert events without a
-// notification, the relay polls with back-off instead. A full scan is a poll that searches from the lowest sequence number; other polls
-// continue where the last one ended.
+// schedule decides how long the dispatcher waits between two polls. The relay sleeps until the listener wakes it or the scan interval is
+// over. Without a connected listener it polls with back-off instead. A full scan is a poll that searches from the lowest sequence number;
+// other polls continue where the last one ended.
 type schedule struct {
 	scanInterval time.Duration
 	listener     Listener
 	listenerDown bool // whether the connection that receives notifications is lost
 
-	polledAt     time.Time     // when the last poll started
+	polledAt     time.Time     // when the last poll or its shortcut started
 	followUpAt   time.Time     // when a poll has to follow, because the last claims have not searched everything; otherwise zero
 	nextFullScan time.Time     // when the next full scan is due
 	nextDue      time.Time     // when the next event of any lane is due; zero if there is none
 	backoff      time.Duration // the most recent wait, which doubles while polls find nothing; 0 after events were found
-
-	busy           bool                  // whether the relay polls all the time, because there are many events
-	busyUntil      time.Time             // until this time the relay keeps polling at rates down to minPollingRate (commits.go)
-	averageRate    float64               // events a second, averaged over about a second
-	events         int                   // number of events found since the rate was last measured
-	rateMeasuredAt time.Time             // when the rate was last measured
-	measuredState  scanner.DatabaseState // the result of the poll at that time
-	skippedPolls   float64               // number of polls to leave out after each one, because this relay gets few events
 }
 
 // fullScanDue reports whether the next poll has to be a full scan.
@@ -88,12 +61,9 @@ func (s *schedule) pollWithin(wait time.Duration) {
 }
 
 // recordShortcut records that events were claimed without a poll. The same notification may have announced other work, so a poll follows.
-func (s *schedule) recordShortcut(at time.Time, events int) {
-	s.events += events
+func (s *schedule) recordShortcut(at time.Time) {
+	s.polledAt = at
 	s.followUpBy(at.Add(shortLookAhead))
-	if float64(s.events) > busyRate*minRateInterval.Seconds() { // a poll decides whether the relay is busy
-		s.followUpBy(s.rateMeasuredAt.Add(minRateInterval))
-	}
 }
 
 // followUpBy lets the next poll begin at this time at the latest.
@@ -110,63 +80,19 @@ func (s *schedule) recordPoll(startedAt time.Time, claim scanner.Claim, state sc
 	if state.NextDue != nil {
 		s.nextDue = startedAt.Add(*state.NextDue)
 	}
-	s.events += len(claim.Events)
 	if len(claim.Events) > 0 {
-		s.resetBackoff() // more events may come soon, perhaps without a notification
+		s.resetBackoff() // more events may come soon
 	}
-	elapsed := startedAt.Sub(s.rateMeasuredAt)
-	switch {
-	case claim.More:
-		s.setBusy(true)
-		s.skippedPolls = 0
-	case elapsed < minRateInterval:
-		return
-	default:
-		events := max(s.events, estimateCommits(s.measuredState, state))
-		s.skippedPolls = min(float64(events-s.events)/float64(max(s.events, 1)), maxSkippedPolls)
-		rate := float64(events) / elapsed.Seconds()
-		s.averageRate += (rate - s.averageRate) * min(elapsed.Seconds(), 1)
-		hasHighRate := rate > busyRate || s.busy && rate > quietRate
-		mustPoll := startedAt.Before(s.busyUntil) && s.averageRate >= minPollingRate
-		if mustPoll && !hasHighRate {
-			s.skippedPolls = maxSkippedPolls
-		}
-		s.setBusy(hasHighRate || mustPoll)
-	}
-	s.events, s.rateMeasuredAt, s.measuredState = 0, startedAt, state
 }
 
-// estimateCommits returns an upper bound for the number of transactions that have inserted events between two polls. The sequence alone
-// would not do, because a backfill takes many numbers, but notifies only once.
-func estimateCommits(before, after scanner.DatabaseState) int {
-	if before.Xmax == 0 || after.Xmax < before.Xmax || after.LastSequence < before.LastSequence { // unknown, or another server
-		return 0
-	}
-	return int(min(after.Xmax-before.Xmax, uint64(after.LastSequence-before.LastSequence)))
-}
-
-// setBusy sets whether the relay polls all the time. If not, it depends on notifications, so setBusy requests them from the writers.
-func (s *schedule) setBusy(busy bool) {
-	s.busy = busy
-	s.listener.RequestNotifications(!busy)
-}
-
-// nextWait returns how long to wait until the next poll. sleep reports whether the relay sleeps meanwhile, because writers notify it of
-// every new event. If they can't, for example because the listener is down, the longest wait of the back-off counts as sleep.
-func (s *schedule) nextWait(now time.Time, claim scanner.Claim, state scanner.DatabaseState) (wait time.Duration, sleep bool) {
-	firstNotifyingXID, writersNotify := s.listener.WritersNotify()
-	switch {
+// nextWait returns how long to wait until the next poll. sleep reports whether the relay sleeps meanwhile, because the listener wakes it for
+// every new event. Without a connected listener, the longest wait of the back-off counts as sleep.
+func (s *schedule) nextWait(now time.Time, claim scanner.Claim) (wait time.Duration, sleep bool) {
+	switch _, listens := s.listener.RoundTrip(); {
 	case claim.More: // more events are waiting
 		return 0, false
-	case s.busy:
-		took := now.Sub(s.polledAt)
-		delay := time.Duration(s.skippedPolls * float64(max(took, pollInterval)))
-		wait = max(pollInterval-took, minPollPause) + min(delay, maxPollDelay)
-	case writersNotify && state.Xmin >= firstNotifyingXID: // all transactions that are open will notify the relay of their events
+	case listens:
 		wait, sleep = s.scanInterval, true
-		s.resetBackoff()
-	case writersNotify:
-		wait = s.nextBackoff(min(s.scanInterval, maxWaitWithOpenTransaction))
 	default:
 		maxWait := s.scanInterval
 		if s.listenerDown {

@@ -13,11 +13,11 @@ type Reason string
 // The reasons for a poll.
 const (
 	ReasonStart     Reason = "start"     // the relay has just started
-	ReasonNotify    Reason = "notify"    // a notification woke the relay
-	ReasonScan      Reason = "scan"      // the scan interval was over; or with --wake=none, the relay was not busy
+	ReasonNotify    Reason = "notify"    // the listener woke the relay
+	ReasonScan      Reason = "scan"      // the scan interval was over; with --wake=none also the polls after an event
 	ReasonDue       Reason = "due"       // a retry or a scheduled event was due
 	ReasonReconnect Reason = "reconnect" // the connection to PostgreSQL or RabbitMQ was lost, and works again
-	ReasonPoll      Reason = "poll"      // the relay was busy, and a busy relay polls all the time instead of waiting for notifications
+	ReasonPoll      Reason = "poll"      // the listener was not connected, so the relay polled
 	ReasonBacklog   Reason = "backlog"   // the last poll could not claim all events, because there were too many or too many were in flight
 	ReasonBulk      Reason = "bulk"      // there was room for bulk events, or for those of a large redelivery or an ended pause
 )
@@ -28,29 +28,30 @@ var reasons = [...]Reason{ReasonStart, ReasonNotify, ReasonScan, ReasonDue, Reas
 // wakeUp describes why the dispatcher polls the table.
 type wakeUp struct {
 	reason Reason
-	slept  bool // whether the relay slept before the poll, so that writers had to notify it of each new event
+	slept  bool // whether the relay slept before the poll, so that the listener had to wake it for each new event
 }
 
 // isScanAfterSleep reports whether the relay slept until the scan interval was over, without a notification. If the poll finds events,
 // their notifications were lost or are late.
 func (w wakeUp) isScanAfterSleep() bool { return w.slept && w.reason == ReasonScan }
 
-// awaitWakeUp waits until there is a reason to poll the table again, and returns it. claim and state are the results of the last poll, and
-// last is the reason for that poll. If ctx is done, awaitWakeUp returns at once.
-func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner.Claim, state scanner.DatabaseState) wakeUp {
-	if d.schedule.listenerDown {
-		d.checkListener()
-	}
+// awaitWakeUp waits until there is a reason to poll the table again, and returns it. claim is the result of the last poll, and last is
+// the reason for that poll. If ctx is done, awaitWakeUp returns at once.
+func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner.Claim) wakeUp {
 	if interval := d.ScanInterval(); interval != d.schedule.scanInterval {
 		d.schedule.setScanInterval(interval, time.Now())
 	}
 	sameReason := wakeUp{reason: last.reason} // the next poll only continues the last one
-	wait, sleep := d.schedule.nextWait(time.Now(), claim, state)
+	wait, sleep := d.schedule.nextWait(time.Now(), claim)
 	if wait == 0 {
 		if claim.More {
 			return wakeUp{reason: ReasonBacklog}
 		}
 		return sameReason
+	}
+	if len(d.listener.Notified()) > 0 { // news has come during the last poll
+		sleep = false
+		time.Sleep(time.Until(d.schedule.polledAt.Add(pollInterval)))
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -61,12 +62,11 @@ func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner
 		case <-d.listener.Notified():
 			d.unnotified, d.graceEnded = 0, nil // notifications are late, but not lost
 			return d.recordWakeUp(ReasonNotify, sleep)
-		case <-d.listener.Reconnected():
+		case <-d.listener.ConnectionChanged():
+			if d.checkListener(); d.schedule.listenerDown {
+				return wakeUp{reason: ReasonPoll}
+			}
 			return d.recordWakeUp(ReasonReconnect, sleep)
-		case <-d.listener.LockChanged():
-			d.checkListener()
-			d.schedule.resetBackoff()
-			return sameReason
 		case <-d.pollNow:
 			return d.recordWakeUp(ReasonDue, sleep)
 		case <-d.scanEnded:
@@ -83,11 +83,11 @@ func (d *dispatcher) awaitWakeUp(ctx context.Context, last wakeUp, claim scanner
 }
 
 // wakeUpAfterWait returns the reason for a poll that follows because the wait is over, and not because of a notification. slept reports
-// whether the relay slept, so that writers had to notify it.
+// whether the relay slept.
 func (d *dispatcher) wakeUpAfterWait(slept bool) wakeUp {
 	_, neverNotified := d.listener.(noListener)
 	switch {
-	case d.schedule.busy, !slept && !neverNotified:
+	case !slept && !neverNotified:
 		return wakeUp{reason: ReasonPoll}
 	case d.schedule.hasDueEvents(time.Now()):
 		return d.recordWakeUp(ReasonDue, slept)

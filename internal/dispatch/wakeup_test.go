@@ -3,7 +3,6 @@ package dispatch
 import (
 	"context"
 	"log/slog"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,24 +10,11 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// lockedListener gets the lock as soon as the relay requests it, so that the relay sleeps. Tests send the notifications to the channel
-// rung.
-type lockedListener struct {
-	noListener
-	rung   chan struct{}
-	asleep atomic.Bool
-}
-
-func (d *lockedListener) Notified() <-chan struct{}        { return d.rung }
-func (d *lockedListener) RequestNotifications(asleep bool) { d.asleep.Store(asleep) }
-func (d *lockedListener) WritersNotify() (uint64, bool)    { return 0, d.asleep.Load() }
-func (d *lockedListener) RoundTrip() (time.Duration, bool) { return time.Millisecond, true }
-
 // A sleep ends with a notification or with a scan. Events that the scan finds are missed notifications, unless a notification comes soon
 // after.
 func TestHowASleepEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		listener := &lockedListener{rung: make(chan struct{}, 1)}
+		listener := &fakeListener{notified: make(chan struct{}, 1)}
 		f := &fakes{ready: opened(), verdict: event.Acked}
 		metrics := newTestMetrics()
 		r := New(Options{
@@ -49,7 +35,7 @@ func TestHowASleepEnds(t *testing.T) {
 		}
 
 		insert(1)
-		listener.rung <- struct{}{}
+		listener.notified <- struct{}{}
 		synctest.Wait()
 		if n := f.count(event.Published); n != 1 {
 			t.Errorf("after a notification: %d PUBLISHED, want 1", n)
@@ -66,7 +52,7 @@ func TestHowASleepEnds(t *testing.T) {
 		time.Sleep(2 * notificationGrace)
 		insert(5)
 		awaitPublished(9)
-		listener.rung <- struct{}{} // the notification comes after the scan
+		listener.notified <- struct{}{} // the notification comes after the scan
 		time.Sleep(2 * notificationGrace)
 		if missed := value(t, metrics.MissedNotifications); missed != 3 {
 			t.Errorf("%v missed notifications, want 3", missed)
@@ -104,7 +90,7 @@ func TestSlowScanDelaysNoEventsThatFlow(t *testing.T) {
 // The last event comes just before a full scan, so the scan runs beside the dispatcher, which then sleeps.
 func TestPollFollowsAScanBesideTheDispatcher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		listener := &lockedListener{rung: make(chan struct{}, 1)}
+		listener := &fakeListener{notified: make(chan struct{}, 1)}
 		f := &fakes{ready: opened(), verdict: event.Acked, slow: time.Second}
 		r := New(Options{
 			ScanInterval: time.Hour, BatchSize: 10, Lease: time.Minute, Policy: policy, MaxInFlight: 40, MaxInFlightBytes: 1 << 20,
@@ -113,7 +99,7 @@ func TestPollFollowsAScanBesideTheDispatcher(t *testing.T) {
 		go r.Run(t.Context()) // synctest waits for it
 		time.Sleep(time.Hour - time.Second/2)
 		f.locked(func() { f.pending = make([]event.Event, 1) })
-		listener.rung <- struct{}{}
+		listener.notified <- struct{}{}
 		time.Sleep(time.Second)
 		f.locked(func() { f.pending = make([]event.Event, 2) }) // as if the scan had found them
 		time.Sleep(time.Second)

@@ -125,7 +125,7 @@ func Examine(ctx context.Context, opts Options) ([]Finding, error) {
 
 // checkDatabase runs the checks that need a connection to the database.
 func (c *checker) checkDatabase(ctx context.Context) {
-	c.pendingChecks = []func(context.Context){c.checkServer, c.checkSchema, c.checkNotifications}
+	c.pendingChecks = []func(context.Context){c.checkServer, c.checkSchema, c.checkNotifications, c.checkWakeUpLocks}
 	for len(c.pendingChecks) > 0 {
 		if c.conn == nil || c.conn.IsClosed() { // pgx closes the connection when a check times out
 			var err error

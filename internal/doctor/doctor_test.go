@@ -2,7 +2,9 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -170,19 +172,19 @@ func TestLeavesNoMessage(t *testing.T) {
 func TestDrift(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.exec("alter table outbox.events disable trigger events_doorbell",
+	env.exec("alter table outbox.events disable trigger events_notify",
 		"drop trigger events_follow_status on outbox.events",
 		"alter table outbox.events disable trigger events_schedule",
-		"create or replace function outbox.ring() returns trigger language plpgsql as 'begin return null; end'",
+		"create or replace function outbox.notify_relays() returns trigger language plpgsql as 'begin return null; end'",
 		"drop index outbox.events_due",
 		"create index mine on outbox.events (created_at) where status = 'DEAD'",
 		"update pg_index set indisvalid = false where indexrelid = 'outbox.events_new'::regclass",
 		"alter table outbox.events set (fillfactor = 100)")
 	findings := env.examine()
-	env.want(findings, "doorbell", Failure, "disabled")
+	env.want(findings, triggerCheck, Failure, "disabled")
 	env.want(findings, "status trigger", Warning, "missing")
 	env.want(findings, "schedule trigger", Warning, "disabled")
-	env.want(findings, "functions", Failure, "ring was altered")
+	env.want(findings, "functions", Failure, "notify_relays was altered")
 	env.want(findings, "indexes", Failure, "events_due is missing")
 	env.want(findings, "indexes", Failure, "events_new is invalid")
 	env.want(findings, "indexes", Warning, "mine depends on status, which every claim changes")
@@ -190,17 +192,62 @@ func TestDrift(t *testing.T) {
 	env.want(findings, "scan interval", Warning, "until notifications work again")
 }
 
-// If the default of the rang column was changed, the trigger never fires.
-func TestAlteredDefaultOfRang(t *testing.T) {
+// Each of the three ways in the remedy lets a transaction be prepared.
+func TestTwoPhaseCommit(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.exec("alter table outbox.events alter rang set default false")
-	env.want(env.examine(), "doorbell", Failure, "default of rang: false")
+	prepare := func(statements string) error {
+		conn := env.connect()
+		name := "'" + conn.Config().Database + "'"
+		_, err := conn.Exec(t.Context(), statements+"; begin; select outbox.enqueue('a', '1', 'e', '{}'); prepare transaction "+name)
+		if err == nil {
+			env.exec("commit prepared " + name)
+		}
+		return err
+	}
+	if err := prepare(""); err == nil || !strings.Contains(err.Error(), "NOTIFY") {
+		t.Errorf("with notifications: %v", err)
+	}
+	isWarning := func(f Finding) bool { return f.Check == "two-phase commit" }
+	findings := env.examine()
+	remedy := findings[slices.IndexFunc(findings, isWarning)].Remedy
+	if err := prepare(regexp.MustCompile(`set \S+ = off`).FindString(remedy)); err != nil {
+		t.Error(err)
+	}
 
-	// With two-phase commit, docs/operations.md says to disable the trigger and run relays without a listener.
-	env.exec("alter table outbox.events disable trigger events_doorbell")
+	role := "alter role current_user in database " + env.conn.Config().Database // because other tests use the same role
+	env.exec(strings.Replace(regexp.MustCompile(`alter role ROLE .* = off`).FindString(remedy), "alter role ROLE", role, 1))
+	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
+		t.Error("the setting for a role does not help")
+	}
+	env.want(findings, triggerCheck, Warning, "has outbox_relay.notify=off")
+	env.exec(role + " reset all")
+
+	env.exec(regexp.MustCompile(`alter table .*`).FindString(remedy))
 	env.o.ListenConfig = nil
-	env.want(env.examine(), "doorbell", OK, "is disabled")
+	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
+		t.Error("disabling the trigger does not help")
+	}
+	env.want(findings, triggerCheck, OK, "is disabled")
+}
+
+func TestSessionThatKeepsAWakeUpLockIsNamed(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	for _, statement := range []string{
+		"begin; select outbox.enqueue('a', '1', 'e', '{}'); set constraints all immediate",
+		"select pg_advisory_lock(x'6f757463'::int, 'outbox.commits'::regclass::int)",
+	} {
+		keeper := env.connect()
+		if _, err := keeper.Exec(t.Context(), statement); err != nil {
+			t.Fatal(err)
+		}
+		env.want(env.examine(), "wake-up locks", Warning, fmt.Sprint("pid ", keeper.PgConn().PID()))
+		if _, err := keeper.Exec(t.Context(), "rollback; select pg_advisory_unlock_all()"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	env.want(env.examine(), "wake-up locks", OK, "")
 }
 
 func TestDeadAndLateEvents(t *testing.T) {
@@ -285,8 +332,8 @@ func TestChecksThatTimeOut(t *testing.T) {
 func TestNewerSchema(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.exec("create or replace view outbox.schema_version as select 99 as version, 1 as oldest_relay", "drop trigger events_doorbell on outbox.events",
-		"drop function outbox.ring", "drop index outbox.events_due", "alter table outbox.events set (fillfactor = 50)")
+	env.exec("create or replace view outbox.schema_version as select 99 as version, 1 as oldest_relay", "drop trigger events_notify on outbox.events",
+		"drop function outbox.notify_relays", "drop index outbox.events_due", "alter table outbox.events set (fillfactor = 50)")
 	findings := env.examine()
 	env.want(findings, "schema", Warning, "version 99 is newer than this program's")
 	for _, f := range findings {

@@ -27,8 +27,9 @@ func ExamineOutbox(ctx context.Context, conn *pgx.Conn, opts Options, notificati
 	c := &checker{opts: opts, statements: statements, conn: conn, timeout: checkTimeout, maxTransactionAge: maxTransactionAge}
 	checkNotifications := func(ctx context.Context) {
 		notifications.once.Do(func() {
-			notifications.result = checker{opts: opts, conn: conn}
+			notifications.result = checker{opts: opts, statements: statements, conn: conn}
 			notifications.result.checkNotifications(ctx)
+			notifications.result.checkWakeUpLocks(ctx)
 		})
 		c.findings, c.notificationsWork = append(c.findings, notifications.result.findings...), notifications.result.notificationsWork
 	}

@@ -24,13 +24,14 @@ type serverState struct {
 	Autovacuum    bool
 	MaxPrepared   int // maximum number of prepared transactions
 	HasCitus      bool
+	IsNotifyOff   bool // whether notifications are switched off for the outbox, the database or a role
 }
 
 // checkServer checks the version and the settings of the PostgreSQL server, and compares its clock with that of this host.
 func (c *checker) checkServer(ctx context.Context) {
 	const check = "PostgreSQL"
 	queriedAt := time.Now()
-	rows, err := query[serverState](ctx, c, c.statements.DoctorServer, nil)
+	rows, err := query[serverState](ctx, c, c.statements.DoctorServer, pgx.StrictNamedArgs{"schema": c.opts.Schema})
 	roundTrip := time.Since(queriedAt)
 	if err != nil {
 		c.addError(check, err, "the connection works, but a simple query fails: look at the server's log")
@@ -56,10 +57,11 @@ func (c *checker) checkServer(ctx context.Context) {
 		c.add("autovacuum", Failure, "is off", "turn it on, because without it the outbox grows for ever")
 	}
 	// Citus raises the limit for its own transactions on other nodes. The transaction that inserts into a local outbox is not prepared.
-	if server.MaxPrepared > 0 && !server.HasCitus && c.opts.ListenConfig != nil {
-		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails after an insert "+
-			"that notified a relay", server.MaxPrepared), "if services prepare transactions that insert events: run the relays with "+
-			"--wake=none, and: alter table "+c.eventsTable()+" disable trigger events_doorbell")
+	if server.MaxPrepared > 0 && !server.HasCitus && !server.IsNotifyOff {
+		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails if the transaction "+
+			"notifies a relay", server.MaxPrepared), "if a service prepares transactions that insert events, switch its notifications off, so that "+
+			"they wait for the scan. In its sessions: set outbox_relay.notify = off; or as a superuser: alter role ROLE set outbox_relay.notify = off; "+
+			"or for all services: alter table "+c.eventsTable()+" disable trigger events_notify")
 	}
 }
 

@@ -19,6 +19,8 @@ const (
 	// stop listening for notifications.
 	QueueCheck = "notification queue"
 
+	triggerCheck = "notify trigger"
+
 	// If more than this part of PostgreSQL's notification queue is used, CheckSetup returns a Warning or a Failure. All databases of a server
 	// share one queue. It fills up only if a session that LISTENs does not read notifications.
 	queueWarningUsage = 0.1
@@ -40,7 +42,7 @@ func (c *checker) checkSetup(ctx context.Context) {
 		if len(relays) > 0 || !f.MattersOnlyToRelays {
 			c.findings = append(c.findings, f)
 		}
-		c.notificationsWork = c.notificationsWork && (f.Check != "doorbell" || f.Level == OK)
+		c.notificationsWork = c.notificationsWork && (f.Check != triggerCheck || f.Level == OK)
 	}
 }
 
@@ -57,10 +59,12 @@ type setupRow struct {
 	TableExists       bool  // whether the events table exists
 	Partitioned       *bool // whether this table is partitioned, or divided into chunks by TimescaleDB
 	ReadOnly          bool
-	SequenceCache     *int64  // number of sequence numbers that a session takes at a time
-	TriggerEnabled    *bool   // whether the events_doorbell trigger fires; nil if it is missing
-	TriggerDefinition *string // definitions of this trigger and of the rang column; the trigger fires only if rang is true
-	TriggersOffFor    *string // roles and databases for which session_replication_role disables triggers; nil if there are none
+	SequenceCache     *int64 // number of sequence numbers that a session takes at a time
+	GetsXIDFirst      bool   // whether a default gives an inserting transaction its id before its sequence number
+	TriggerEnabled    *bool  // whether the trigger events_notify fires; nil if it is missing
+	TriggerDefinition *string
+	HasCounter        bool    // whether the sequence commits exists, which the trigger needs
+	TriggerOffFor     *string // roles and databases with a setting that keeps the trigger from firing; nil if there are none
 	QueueUsage        float64 // how full the notification queue is, from 0 to 1
 	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
@@ -139,28 +143,31 @@ func (s *setupRow) checkSequence(schema string) Finding {
 	if s.SequenceCache != nil && *s.SequenceCache > 1 {
 		f.warn(fmt.Sprintf("each session takes %d numbers at a time: events with an old number wait for the scan", *s.SequenceCache),
 			"alter sequence "+qualified(schema, "events_sequence_seq")+" cache 1; open sessions first use the numbers that they have")
+	} else if !s.GetsXIDFirst {
+		f.warn("the default of the column redeliveries was changed: events of transactions that overlap may wait for the scan",
+			"alter table "+qualified(schema, "events")+" alter redeliveries set default (case when pg_current_xact_id() is not null then 0 end)")
 	}
 	return f
 }
 
-// checkTrigger checks the events_doorbell trigger, which notifies relays of new events. The trigger fires only if the rang column is true,
-// so checkTrigger also checks the default of this column.
+// checkTrigger checks the trigger that notifies relays of new events.
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
-	const name = "events_doorbell"
-	f := Finding{Check: "doorbell", Level: OK, Text: "trigger " + name + " exists and is enabled"}
-	requiredParts := []string{ // texts that must occur in s.TriggerDefinition
-		"AFTER INSERT", "WHEN (new.rang)", "ring()", "pg_current_xact_id", "pg_try_advisory_lock", fmt.Sprint(sql.DoorbellLockKey(schema)),
-	}
+	const name = "events_notify"
+	f := Finding{Check: triggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
+	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "outbox_relay.notify", "notify_relays()"} // of s.TriggerDefinition
 	switch {
 	case s.TriggerEnabled == nil:
 		f.Text, f.Remedy = "trigger "+name+" is missing", restoreRemedy
 	case !*s.TriggerEnabled:
-		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", qualified(schema, "events"), name)
+		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("unless services use two-phase commit: alter table %s enable trigger %s",
+			qualified(schema, "events"), name)
 	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(*s.TriggerDefinition, part) }):
 		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.TriggerDefinition, restoreRemedy
-	case s.TriggersOffFor != nil && relaysListen:
-		f.warn("session_replication_role is replica for "+*s.TriggersOffFor+", which disables triggers: events inserted there wait for the scan",
-			"if services insert events there, reset it: alter role ... reset session_replication_role, or alter database")
+	case !s.HasCounter:
+		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", restoreRemedy
+	case s.TriggerOffFor != nil && relaysListen:
+		f.warn(*s.TriggerOffFor+": events that are inserted with this setting wait for the scan",
+			"unless it is on purpose, as for two-phase commit or replication, reset it: alter role ... reset SETTING, or alter database")
 		return f
 	default:
 		return f
@@ -203,9 +210,9 @@ func (s *setupRow) checkGrants() Finding {
 	}
 	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.Role, strings.Join(s.MissingPrivileges, "; ")),
 		"if it is the role of this outbox's relays, and of no tenant: "+strings.Join(remedy, "; "))
-	// Without the privileges to delete events and to save reports, relays can still send events.
+	// Without the privileges to delete events, to save reports and to read the counter of commits, relays can still send events.
 	f.StopsAllEvents = slices.ContainsFunc(s.MissingPrivileges, func(privilege string) bool {
-		return !strings.HasPrefix(privilege, "delete ") && !strings.HasSuffix(privilege, ".relays")
+		return !strings.HasPrefix(privilege, "delete ") && !strings.HasSuffix(privilege, ".relays") && !strings.HasSuffix(privilege, ".commits")
 	})
 	return f
 }

@@ -44,11 +44,14 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 		},
 		{"no right to delete", "revoke delete on outbox.events from $relay", "grants", Failure, "delete on table outbox.events", "grant delete", false},
 		{"a sequence that caches", "alter sequence outbox.events_sequence_seq cache 50", "sequence", Warning, "takes 50 numbers at a time", "cache 1", false},
-		{"a trigger that is disabled", "alter table outbox.events disable trigger events_doorbell", "doorbell", Failure, "is disabled", "enable trigger", false},
+		{"a trigger that is disabled", "alter table outbox.events disable trigger events_notify", triggerCheck, Failure, "is disabled", "enable trigger", false},
+		{"no counter", "drop sequence outbox.commits", triggerCheck, Failure, "commits\" is missing", "create it again", false},
+		{"a default changed", "alter table outbox.events alter redeliveries set default 0", "sequence", Warning, "redeliveries", "set default", false},
 		{"a table renamed", "alter table outbox.events rename to old", "table events", Failure, "there is no table", "rename it back", true},
 		{
 			"a table made to a partitioned one", "alter table outbox.events rename to old; create table outbox.events (like outbox.old including defaults) partition by range (created_at); " +
-				"grant select, update, delete on outbox.events to $relay; create trigger events_doorbell after insert on outbox.events for each row when (new.rang) execute function outbox.ring()",
+				"grant select, update, delete on outbox.events to $relay; create constraint trigger events_notify after insert on outbox.events initially deferred " +
+				"for each row when (current_setting('outbox_relay.notify') <> 'off') execute function outbox.notify_relays()",
 			"table events", Failure, "its events are in partitions", "to an ordinary table", true,
 		},
 		{"few connections", "alter role $relay connection limit 3", "connection limit", Warning, "may have 3 connections", "connection limit -1", false},
@@ -58,7 +61,7 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 			env := newTestEnv(t)
 			role := "relay_" + strings.ToLower(rand.Text()[:8])
 			env.exec("create role "+role, "grant usage on schema outbox to "+role, "grant select, update, delete on outbox.events to "+role,
-				"grant select on outbox.schema_version, outbox.pauses to "+role, "grant select on sequence outbox.events_sequence_seq to "+role,
+				"grant select on outbox.schema_version, outbox.pauses to "+role, "grant select on sequence outbox.events_sequence_seq, outbox.commits to "+role,
 				"grant select, insert, update, delete on outbox.relays, outbox.bookmarks to "+role)
 			defer env.exec("drop owned by "+role, "drop role "+role)
 			env.exec(strings.Split(strings.ReplaceAll(test.statement, "$relay", role), "; ")...)

@@ -230,7 +230,7 @@ func (c *checker) checkScanInterval(context.Context) {
 	case c.opts.ListenConfig == nil:
 		c.addOK(check, "%s. Events can be late by this interval, because the relay does not listen (--wake=none)", cost)
 	default:
-		c.add(check, Warning, cost+". Events can be late by this interval until notifications work again", "see above: doorbell, notifications")
+		c.add(check, Warning, cost+". Events can be late by this interval until notifications work again", "see above: notify trigger, notifications")
 	}
 }
 

@@ -64,9 +64,6 @@ func (s *server) event(r *http.Request) (any, error) {
 // newSteps returns the steps of the event, from its insert to the next attempt, if there will be one.
 func newSteps(d *admin.Detail) []step {
 	steps := []step{{At: d.CreatedAt, What: "inserted"}}
-	if d.RelayNotified {
-		steps[0].What = "inserted; PostgreSQL notified a relay"
-	}
 	add := func(at *time.Time, kind, what, text string) {
 		if at != nil {
 			steps = append(steps, step{At: *at, Kind: kind, What: what, Text: text})

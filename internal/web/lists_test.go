@@ -37,9 +37,9 @@ func TestOutage(t *testing.T) {
 	})
 	b.want(200, "RabbitMQ takes no events", "connection refused", "not available")
 	p.problems = nil
-	p.exec("alter table outbox.events disable trigger events_doorbell")
+	p.exec("alter table outbox.events disable trigger events_notify")
 	b.get("./")
-	b.want(200, "trigger events_doorbell is disabled")
+	b.want(200, "trigger events_notify is disabled")
 	p.exec("alter table outbox.events rename to gone")
 	b.get("./")
 	b.want(200, "The outbox can&#39;t be read")

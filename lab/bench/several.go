@@ -74,8 +74,7 @@ func several(ctx context.Context, b *bench) error {
 	})
 }
 
-// reportWritersWithRelays compares the commits of writers beside four relays and beside one. If any relay slept, all writers would have to
-// notify it.
+// reportWritersWithRelays compares the commits of writers beside four relays and beside one.
 func (b *bench) reportWritersWithRelays(ctx context.Context) error {
 	one, err := b.measureWithRelay(ctx, 16, relays{n: 1})
 	if err != nil {
@@ -86,7 +85,6 @@ func (b *bench) reportWritersWithRelays(ctx context.Context) error {
 		return err
 	}
 	b.report.add("4 relays on one table, 16 writers, committed, against one", "/s", four.committed, one.committed, atLeast(0.85))
-	b.report.add("4 relays on one table, 16 writers, inserts that notified, against one", "%", four.notifying, one.notifying, noGoal)
 	return nil
 }
 

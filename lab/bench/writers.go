@@ -122,9 +122,6 @@ func (b *bench) measureWithRelay(ctx context.Context, writers int, c system) (r 
 		if _, ours := c.(outbox); ours && err == nil {
 			err = f.await(ctx, int(numbers.Load()))
 		}
-		if _, several := c.(relays); several && err == nil {
-			err = sb.db.QueryRow(ctx, "select 100 * avg(rang::int)::float8 from outbox.events").Scan(&r.notifying)
-		}
 		b.log("%d writers, %s: %.0f committed/s, %.0f delivered/s, backlog %.0f, %d duplicates",
 			writers, c.name(), r.committed, r.delivered, r.backlog, f.consumer.duplicates.Load())
 		return errors.Join(err, f.end())
@@ -146,7 +143,6 @@ func (sb *sandbox) prepareOutbox(ctx context.Context, c outbox, setUp string) er
 type throughput struct {
 	committed, delivered float64 // events per second
 	backlog              float64 // events that were committed, but not delivered at the end
-	notifying            float64 // percentage of the inserts that notified; only for the system relays
 }
 
 // measureThroughput runs writers that commit single-row transactions as fast as they can, and measures after a warm-up.

@@ -58,25 +58,16 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
 --   nothing       it is finished: PUBLISHED or DISCARDED
 -- A claim changes status, but neither waits_for nor another indexed column. So it is a HOT update if the page has room for it.
 --
--- The column rang tells whether the insert had to notify relays, because one of them slept: it did not poll the table, but waited for a
--- notification. The default of the column finds this out: a sleeping relay holds a shared advisory lock. If the writer can take the lock
--- exclusively, no relay sleeps. This is a default because PostgreSQL plans it together with the INSERT. It would parse the same expression
--- again for each statement if it were the WHEN clause of a trigger FOR EACH STATEMENT.
---
--- PostgreSQL evaluates defaults in the order of the columns, so the order matters. In the default of rang a transaction first gets its id
--- (xid), and then tries the lock. Only after that it gets its first sequence number. Therefore a relay can take the lock or read the
--- sequence, and then wait for a snapshot in which all older transactions have ended. Every event that appears after this snapshot has
--- notified the relay, and has a higher sequence number than the one that the relay has read.
+-- PostgreSQL evaluates defaults in the order of the columns. The default of redeliveries is 0, but first gives the transaction its id (xid).
+-- So a transaction has an id before its first sequence number, and relays know which open transactions may still commit an event with a
+-- low number (docs/design.md, "The frontier").
 create table {{.schema}}.events (
   attempts           integer     not null default 0,
-  rang               boolean     not null default (
-    pg_catalog.pg_current_xact_id() is null
-    or not (pg_catalog.pg_try_advisory_lock({{.doorbell}}) and pg_catalog.pg_advisory_unlock({{.doorbell}}))),
   bulk               boolean     default false,
   nacked             boolean     not null default false,
   skipped            boolean     not null default false,
   lease_expiries     integer     not null default 0,
-  redeliveries       integer     not null default 0,
+  redeliveries       integer     not null default (case when pg_catalog.pg_current_xact_id() is not null then 0 end),
   sequence           bigint      not null generated always as identity,
   created_at         timestamptz not null default now(),
   available_at       timestamptz not null default now(),
@@ -123,7 +114,6 @@ create table {{.schema}}.events (
 );
 
 comment on column {{.schema}}.events.attempts is 'number of attempts to publish the event, without those that ended because of an outage or a shutdown';
-comment on column {{.schema}}.events.rang is 'whether a relay slept when the event was inserted, and was notified';
 comment on column {{.schema}}.events.bulk is 'whether the event gives way to others, as those of a backfill should; null means false';
 comment on column {{.schema}}.events.payload_bytes is 'the body of the message if it is not JSON; instead of payload';
 comment on column {{.schema}}.events.properties is 'an object with any of the AMQP properties priority, expiration, reply_to, correlation_id, content_encoding, type, app_id and timestamp';
@@ -227,20 +217,41 @@ end $$;
 create trigger events_follow_status after update of status, published_at on {{.schema}}.events
   for each row when (new.status <> 'PUBLISHING' and new.waits_for = old.waits_for) execute function {{.schema}}.follow_status();
 
--- Notifies the relays of a new event. The trigger events_doorbell calls this function only if a relay sleeps, because transactions that
--- notify have to wait for each other when they commit. All outboxes use one channel. The payload is only the schema, so that
--- PostgreSQL sends one notification for a transaction that inserts many events. If PostgreSQL's notification queue is full, each commit
--- with a NOTIFY fails. So the function stops notifying when a quarter of the queue is used. Then the relay finds the events with its
--- regular scan.
-create function {{.schema}}.ring() returns trigger language plpgsql as $$
+-- Counts the transactions that have begun to commit events. Relays read it to find those that have not notified.
+create sequence {{.schema}}.commits;
+
+-- Wakes the relays at the commit of a transaction that has inserted events (docs/design.md, "The wake-up"). Transactions that notify commit
+-- one at a time, so only the one that gets the notifier's lock does. The others are found by the check that follows its notification.
+-- listener/notifier.pml shows why each step is needed, and in this order. No step waits for another writer.
+create function {{.schema}}.notify_relays() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp -- the role at the commit may have no privilege for the schema
+as $$
+declare
+  has_commit_lock boolean;
+  number bigint;
+  key bigint;
 begin
-  if pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25 then
-    perform pg_catalog.pg_notify('outbox_relay', tg_table_schema);
+  has_commit_lock := pg_try_advisory_xact_lock_shared({{.commit_class}}, {{.commits_literal}}::regclass::oid::int);
+  number := nextval({{.commits_literal}});
+  key := {{template "notifier_key.sql" .}};
+  -- Relays test both locks by taking them for an instant, the notifier's in shared mode. A writer that meets such a test notifies, too.
+  if pg_try_advisory_xact_lock(key) or not has_commit_lock or (pg_try_advisory_lock_shared(key) and pg_advisory_unlock_shared(key)) then
+    if pg_notification_queue_usage() < 0.25 then -- if the queue is full, each commit with a NOTIFY fails
+      perform pg_notify('outbox_relay', tg_table_schema || chr(10) || number);
+    end if;
   end if;
   return null;
+exception when others then -- some drivers lose an error at COMMIT; the scan finds the events
+  return null;
 end $$;
-create trigger events_doorbell after insert on {{.schema}}.events
-  for each row when (new.rang) execute function {{.schema}}.ring();
+revoke execute on function {{.schema}}.notify_relays from public;
+
+-- The setting outbox_relay.notify switches the trigger off, which two-phase commit needs. Otherwise it holds the oid of the table until
+-- the transaction ends, so that the trigger is queued once and not for each row.
+create constraint trigger events_notify after insert on {{.schema}}.events deferrable initially deferred
+  for each row when (case when current_setting('outbox_relay.notify', true) in ('off', new.tableoid::text) then false
+                          else set_config('outbox_relay.notify', new.tableoid::text, true) is not null end)
+  execute function {{.schema}}.notify_relays();
 
 -- Adds an event, and returns its id. It does the same as an INSERT, and the caller needs the same privileges.
 create function {{.schema}}.enqueue(
@@ -564,7 +575,7 @@ begin
   end if;
 end $$;
 
--- Notifies the relays at the commit, as the trigger events_doorbell does for inserts.
+-- Notifies the relays at the commit, as the trigger events_notify does for inserts.
 create function {{.schema}}.wake_relays() returns void language sql
 as $$ select pg_notify('outbox_relay', {{.schema_literal}}) where pg_notification_queue_usage() < 0.25 $$;
 

@@ -20,6 +20,9 @@ elsif not exists (select from pg_namespace where nspname = {{.schema_literal}}) 
   create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
 elsif exists (select from pg_views where schemaname = {{.schema_literal}} and viewname = 'schema_version') then
   previous_version := (select version from {{.schema}}.schema_version);
+  if exists (select from pg_attribute where attrelid = to_regclass({{.table_literal}}) and attname = 'rang') then
+    raise 'schema % was created by an earlier build, and can''t be upgraded: `outbox-relay migrate` says how to move', {{.schema_literal}};
+  end if;
 elsif exists (select from pg_tables where schemaname = {{.schema_literal}} and tablename in ('events', 'schema_version')) then
   raise 'schema % has tables, but no view schema_version: if they belong to another program, choose another --schema', {{.schema_literal}};
 end if;

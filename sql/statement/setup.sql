@@ -49,14 +49,15 @@ select r.rolname::text as role,
         from pg_class where oid = events) as partitioned,
        pg_is_in_recovery() or current_setting('transaction_read_only')::boolean as read_only,
        (select seqcache from pg_sequence where seqrelid = sequence) as sequence_cache,
-       (select tgenabled in ('O', 'A') from pg_trigger where tgrelid = events and tgname = 'events_doorbell') as trigger_enabled,
-       (select replace(pg_get_triggerdef(t.oid) || '; default of rang: ' || coalesce(
-                 (select pg_get_expr(adbin, adrelid)
-                  from pg_attrdef d join pg_attribute a on a.attrelid = d.adrelid and a.attnum = d.adnum
-                  where d.adrelid = events and attname = 'rang'), 'none'), '"', '') -- without the quotes that quote_all_identifiers adds
-        from pg_trigger t where tgrelid = events and tgname = 'events_doorbell') as trigger_definition,
-       (select string_agg(coalesce('role ' || (select rolname from pg_roles where oid = nullif(setrole, 0)), 'this database'), ', ')
-        from pg_db_role_setting where setdatabase in (0, d.oid) and 'session_replication_role=replica' = any (setconfig)) as triggers_off_for,
+       exists (select from pg_attrdef d join pg_attribute a on attrelid = adrelid and attnum = adnum
+               where adrelid = events and attname = 'redeliveries' and pg_get_expr(adbin, adrelid) like '%pg_current_xact_id%') as gets_xid_first,
+       (select tgenabled in ('O', 'A') from pg_trigger where tgrelid = events and tgname = 'events_notify') as trigger_enabled,
+       (select replace(pg_get_triggerdef(t.oid), '"', '') -- without the quotes that quote_all_identifiers adds
+        from pg_trigger t where tgrelid = events and tgname = 'events_notify') as trigger_definition,
+       exists (select from pg_class where relnamespace = schema and relname = 'commits') as has_counter,
+       (select string_agg(coalesce('role ' || (select rolname from pg_roles where oid = nullif(setrole, 0)), 'this database') || ' has ' || setting, ', ')
+        from pg_db_role_setting, unnest(setconfig) setting
+        where setdatabase in (0, d.oid) and setting in ('session_replication_role=replica', 'outbox_relay.notify=off')) as trigger_off_for,
        queue as queue_usage,
        case when queue > 0.1 then
          (select format('pid %s (%s, database %s), open for %s', pid, coalesce(nullif(application_name, ''), usename), datname,

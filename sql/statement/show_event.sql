@@ -11,7 +11,7 @@ select {{template "summary_columns.sql" .}},
        body.type as payload_type, body.size as payload_size,
        case when body.type = 'json' and body.size <= @max_payload_size::int8 then e.payload end as payload_json,
        case when body.type = 'bytea' and body.size <= @max_payload_size::int8 then e.payload_bytes end as payload_bytes,
-       e.rang as relay_notified, case when e.due_at < '9999-12-31' then e.due_at end as due_at,
+       case when e.due_at < '9999-12-31' then e.due_at end as due_at,
        e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at
 from only {{.schema}}.events e
 cross join lateral ( -- the column that the relay sends (scanner/events.go)

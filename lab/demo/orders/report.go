@@ -58,7 +58,7 @@ func (r *report) printPhase(p phase) { r.printf("\n  %-8s  %s", p.name, p.text) 
 // printWarning prints the relay's warning about lost notifications, which is "" if there was none.
 func (r *report) printWarning(line string) {
 	if line == "" {
-		r.printf("\n  The relay did not wait for notifications. It keeps polling while an older transaction is open on the server.")
+		r.printf("\n  The relay has not warned of it, because its listener was not connected, or no scan has found an event yet.")
 		return
 	}
 	r.printf("\n  The relay's log says so:\n  %s", line)
@@ -93,7 +93,7 @@ func (r *report) printSummary(l *ledger, c counters, missing, invented []string)
 		{"notify", "the notification of a COMMIT"},
 		{"scan", "the fallback scan, which needs no notification"},
 		{"due", "the time of a retry or of a scheduled event"},
-		{"reconnect", "its LISTEN connection or its lock came or went: it looks, in case it missed something"},
+		{"reconnect", "its LISTEN connection was opened: it looks, in case it missed something"},
 	} {
 		line(reason.name, by[reason.name], reason.meaning)
 	}

@@ -40,7 +40,7 @@ var phases = []phase{
 	{calm, "about 40 orders a second. The relay sleeps between them, and each COMMIT wakes it with a notification.", 0.55, 400 * time.Millisecond},
 	{lost, "the demo disables the trigger, so notifications are lost. The scan, every 5 s, finds the events.", 0, 400 * time.Millisecond},
 	{calm, "the trigger is enabled again.", 0.2, 400 * time.Millisecond},
-	{burst, "as fast as PostgreSQL commits. Above 1,000 a second the relay stays awake, and needs no notifications.", 0.25, 0},
+	{burst, "as fast as PostgreSQL commits. One writer at a time notifies, so the others do not wait for it.", 0.25, 0},
 }
 
 // shop is the sample service. It only uses PostgreSQL, not RabbitMQ.
@@ -119,7 +119,7 @@ func (s *shop) close() error {
 // alterTrigger switches the trigger that notifies the relay. action is "enable" or "disable".
 func (s *shop) alterTrigger(ctx context.Context, action string) error {
 	events := pgx.Identifier{s.endpoints.outbox, "events"}.Sanitize()
-	if _, err := s.pool.Exec(ctx, "alter table "+events+" "+action+" trigger events_doorbell"); err != nil {
+	if _, err := s.pool.Exec(ctx, "alter table "+events+" "+action+" trigger events_notify"); err != nil {
 		return fmt.Errorf("trying to %s the trigger: %w", action, err)
 	}
 	return nil
