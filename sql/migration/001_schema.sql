@@ -109,7 +109,9 @@ create table {{.schema}}.events (
   autovacuum_vacuum_scale_factor = 0.002,  -- a small share, because most rows are finished, and only the few others change
   autovacuum_vacuum_threshold = 10000,
   autovacuum_vacuum_insert_scale_factor = 0.05,
+  autovacuum_vacuum_insert_threshold = 10000,
   autovacuum_analyze_scale_factor = 0.05,
+  autovacuum_analyze_threshold = 10000,    -- because each vacuum or analyze makes all sessions plan their statements on the table again
   autovacuum_vacuum_cost_delay = 1
 );
 

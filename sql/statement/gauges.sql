@@ -43,7 +43,7 @@ with counted as materialized (
   group by status
 )
 select (select coalesce(json_object_agg(status, n), '{}') from by_status) as events,
-       (select greatest(reltuples::bigint - (select coalesce(sum(n), 0) from by_status), 0)::bigint
+       (select greatest(coalesce(nullif(pg_stat_get_live_tuples(oid), 0), reltuples::bigint) - (select coalesce(sum(n), 0) from by_status), 0)::bigint
         from pg_class where oid = {{.table_literal}}::regclass) as published,
        (select date_part('epoch', clock_timestamp() - min(oldest)) from counted) as oldest_pending_age,
        (select date_part('epoch', clock_timestamp() - available_at) from {{template "lanes.sql"}} cross join lateral (
