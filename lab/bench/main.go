@@ -37,7 +37,7 @@ var scenarios = []scenario{
 	{"idle", idle},
 	{"writers", writers},
 	{"ordered", ordered},
-	{"commits", slowCommits},
+	{"commits", commits},
 	{"several", several},
 	{"memory", memory},
 	{"disk", disk},
@@ -49,7 +49,7 @@ var scenarios = []scenario{
 }
 
 // scenarioParts has the names of the parts that -run can select, by scenario.
-var scenarioParts = map[string][]string{"day": dayParts(), "compare": compareParts()}
+var scenarioParts = map[string][]string{"commits": commitsParts, "day": dayParts(), "compare": compareParts()}
 
 func main() { os.Exit(run()) }
 

@@ -34,8 +34,10 @@ func (o outbox) path(b *bench) string {
 	return b.relay
 }
 
-func (o outbox) prepare(ctx context.Context, sb *sandbox) error {
-	cmd := exec.CommandContext(ctx, o.path(sb.bench), "migrate", "--database-url="+sb.databaseURL)
+func (o outbox) prepare(ctx context.Context, sb *sandbox) error { return o.migrate(ctx, sb, "outbox") }
+
+func (o outbox) migrate(ctx context.Context, sb *sandbox, schema string) error {
+	cmd := exec.CommandContext(ctx, o.path(sb.bench), "migrate", "--database-url="+sb.databaseURL, "--schema="+schema)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("outbox-relay migrate: %w\n%s", err, out)
 	}
