@@ -25,7 +25,8 @@ func TestMigrationsAreOnlyAdded(t *testing.T) {
 		fmt.Fprintf(&got, "%x  %s\n", sha256.Sum256(text), path.Base(name))
 	}
 	if added, ok := strings.CutPrefix(got.String(), string(want)); !ok {
-		t.Errorf("an existing migration was changed or removed; undo that, and add a new one. The checksums are\n%sinstead of\n%s", &got, want)
+		t.Errorf("an existing migration was changed or removed, which is allowed only before the first release (CONTRIBUTING.md). "+
+			"The checksums are\n%sinstead of\n%s", &got, want)
 	} else if added != "" {
 		t.Errorf("append this to sql/migration/SHA256SUMS:\n%s", added)
 	}
