@@ -65,7 +65,7 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 	pooled := o.behindPooler(o.databaseURL)
 	works(pooled, "migrate")
 	c := o.consume("order.*")
-	for name, through := range map[string]*outbox{"direct": o, "pooled": pooled} {
+	for name, through := range map[string]*outbox{"direct": o, "pooled": pooled, "pooled by session": o.behindPooler("", "pool_mode = session")} {
 		t.Run(name, func(t *testing.T) {
 			o.exec("truncate outbox.events")
 			before := c.events()

@@ -112,17 +112,35 @@ func TestOutboxThatIsOpenToAnUntrustedRoleIsReported(t *testing.T) {
 		o.wantOutput(append([]string{"doctor"}, o.flags()...), 0, problem)
 		o.wantOutput([]string{"list", "--schema=tenant_*", "--outbox=tenant_a"}, 1, "is skipped, because "+problem)
 		_, said := o.run("migrate", "--schema=tenant_*")
-		o.exec(find(t, `revoke .* from \w+`, said))
+		o.exec(find(t, `revoke .*? from \w+`, said))
 		o.wantOutput([]string{"migrate", "--schema=tenant_*"}, 0, "1 outbox up to date")
 	}
 
-	// A trigger stays when its creator loses the privilege.
+	// Objects stay when their creator loses the privilege.
 	o.exec(`create function public.trap() returns trigger language plpgsql as 'begin return new; end'; alter function public.trap owner to tenant;
-		create trigger trap before update on tenant_a.events for each row execute function public.trap()`)
+		create function public.test() returns boolean language sql as 'select true'; alter function public.test owner to tenant;
+		create table public.mine (id uuid); alter table public.mine owner to tenant`)
+	for _, test := range []struct{ do, problem, undo string }{
+		{
+			"create constraint trigger t after update on tenant_a.events from tenant_a.events for each row execute function public.trap()",
+			"function public.trap()", "drop trigger t on tenant_a.events",
+		},
+		{
+			"create trigger t before update on tenant_a.events for each row when (public.test()) execute function suppress_redundant_updates_trigger()",
+			"function public.test()", "drop trigger t on tenant_a.events",
+		},
+		{"alter table public.mine add foreign key (id) references tenant_a.events", "table public.mine", "drop table public.mine"},
+		{"alter domain tenant_a.status owner to tenant", "objects in schema tenant_a, such as type", "alter domain tenant_a.status owner to postgres"},
+	} {
+		o.exec(test.do)
+		o.wantOutput([]string{"migrate", "--schema=tenant_*"}, 1, "role tenant owns "+test.problem)
+		o.exec(test.undo)
+	}
+	o.exec("create trigger trap before update on tenant_a.events for each row execute function public.trap()")
 	c, l := o.consume(), newLedger()
 	o.insert(l, "waits", 1)
 	relay := o.inSchema("tenant_*").relay("--scan-interval=100ms")
-	relay.says("outbox can't be served: the others go on", "role tenant owns public.trap, which a trigger on tenant_a.events uses")
+	relay.says("outbox can't be served: the others go on", "role tenant owns function public.trap()")
 	if n := o.count("select attempts from tenant_a.events"); n != 0 {
 		t.Errorf("%d attempts", n)
 	}
@@ -144,6 +162,7 @@ func TestOwnerThatDoesNotOwnTheDatabase(t *testing.T) {
 	o.reconcile(l, c)
 
 	_, said := o.run("status", "--schema=tenant_a")
-	o.exec(find(t, `create role outbox_owner; grant outbox_owner to app`, said))
+	o.exec(find(t, `create role \w+`, said))
+	o.exec(find(t, `grant \w+ to \w+`, said))
 	o.mustRun("status", "--schema=tenant_*")
 }

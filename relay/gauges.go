@@ -2,6 +2,7 @@ package relay
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -22,9 +23,17 @@ const (
 	gaugesTimeout = 2 * time.Second
 )
 
+var errNotChecked = errors.New("the relay has not checked the schema yet")
+
 // registerGauges adds the metrics that are read at each scrape: the number of events in the table, and the state of the connections.
 func (o *outbox) registerGauges(reads *pacer) {
-	table := newGaugeCollector(o.scanner.ReadGauges, o.config.componentLogger("http"))
+	readGauges := func(ctx context.Context) (scanner.Gauges, error) {
+		if !o.isChecked.Load() {
+			return scanner.Gauges{}, errNotChecked
+		}
+		return o.scanner.ReadGauges(ctx)
+	}
+	table := newGaugeCollector(readGauges, o.config.componentLogger("http"))
 	if o.config.hasManyOutboxes() {
 		o.jobs = append(o.jobs, table.readInBackground(reads))
 	}
@@ -148,6 +157,9 @@ func (g *gaugeCollector) refresh(ctx context.Context) {
 	queryCtx, cancel := context.WithTimeout(ctx, gaugesTimeout)
 	defer cancel()
 	values, err := g.readGauges(queryCtx)
+	if errors.Is(err, errNotChecked) {
+		return
+	}
 	if g.queriedAt = time.Now(); err == nil {
 		g.latest.Store(&values)
 		return

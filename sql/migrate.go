@@ -17,7 +17,8 @@ import (
 
 // While a migration waits for a table's lock, PostgreSQL makes all writers wait behind it. So it waits only briefly, and tries again.
 const (
-	// The first attempt waits for minLockTimeout. That doubles if it was too short for transactions that have then ended by themselves.
+	// The first attempt waits for minLockTimeout. The wait doubles if the transactions in its way have ended before the next attempt,
+	// because many short ones may overlap.
 	minLockTimeout = 100 * time.Millisecond
 	maxLockTimeout = 2 * time.Second
 	// MigrationRetryInterval is the time to wait after [ErrLocked].
@@ -89,7 +90,7 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 	if len(m.blockers) > 0 {
 		after = m.blockers
 	}
-	m.report("schema %s: waiting for %s; the application is not blocked meanwhile", m.Schema, describeHolders(after))
+	m.report("schema %s: waiting for %s; writers go on until the next attempt", m.Schema, describeHolders(after))
 	return ErrLocked
 }
 
@@ -121,7 +122,7 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 			return fmt.Errorf("migrating schema %q to version %d: %w", m.Schema, next, err)
 		}
 		if string(results[len(results)-1].Rows[0][0]) != "t" {
-			m.report("schema %s: another process was first with version %d", m.Schema, next)
+			m.report("schema %s: another process has applied version %d meanwhile", m.Schema, next)
 		}
 	}
 	return nil

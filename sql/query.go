@@ -12,7 +12,8 @@ import (
 // first, because a function in a later schema wins if its parameter types fit better. Whoever may create objects in that schema could
 // then run code with our rights (CVE-2018-1058). pg_temp is listed, because otherwise it would be searched first.
 const (
-	setSessionSearchPath = "pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false)"
+	// SetSessionSearchPath is an SQL expression that sets this search_path for the session.
+	SetSessionSearchPath = "pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false)"
 	// SetLocalSearchPath is an SQL expression that sets this search_path for the current transaction.
 	SetLocalSearchPath = "pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)"
 )
@@ -25,7 +26,7 @@ const hasSearchPathKey = "outbox-relay: has search_path"
 // Behind a connection pooler it changes nothing, because other clients use the same session. It recognizes a pooler by comparing two
 // process ids: the one that the client got when it connected, and that of the server process that executes the statement.
 func SetSearchPath(ctx context.Context, conn *pgconn.PgConn) error {
-	text := fmt.Sprintf("select %s where pg_catalog.pg_backend_pid() operator(pg_catalog.=) %d", setSessionSearchPath, conn.PID())
+	text := fmt.Sprintf("select %s where pg_catalog.pg_backend_pid() operator(pg_catalog.=) %d", SetSessionSearchPath, conn.PID())
 	results, err := conn.Exec(ctx, text).ReadAll()
 	if err != nil {
 		return fmt.Errorf("setting the search_path: %w", err)

@@ -3,13 +3,14 @@ package sql
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // Relays and commands execute the views, functions and triggers of an outbox with their own rights. So they must trust each role that can
-// put code there. They trust the roles that have these rights anyway, the owner of the database, and members of the role outbox_owner.
+// put code there. They trust their own role and its members, superusers, the owner of the database, and members of the role outbox_owner.
 
 // Exposure is a way in which an untrusted role could put code into an outbox.
 type Exposure struct {
@@ -30,7 +31,10 @@ func FindExposures(ctx context.Context, db Database, schema string) ([]Exposure,
 func JoinExposures(exposures []Exposure) Exposure {
 	var texts, remedies []string
 	for _, e := range exposures {
-		texts, remedies = append(texts, e.Text), append(remedies, e.Remedy)
+		texts = append(texts, e.Text)
+		if !slices.Contains(remedies, e.Remedy) {
+			remedies = append(remedies, e.Remedy)
+		}
 	}
 	return Exposure{strings.Join(texts, "; "), strings.Join(remedies, "; ")}
 }
@@ -38,7 +42,7 @@ func JoinExposures(exposures []Exposure) Exposure {
 // CheckMatch returns a *SchemaError if a pattern must not serve a schema that it matches, because the schema has an untrusted owner or an
 // [Exposure]. A pattern is stricter than a name, because nobody has chosen the schema, and because its relay reaches other tenants, too.
 func CheckMatch(ctx context.Context, db Database, schema string) error {
-	if _, err := inspectSchema(ctx, db, schema); err != nil {
+	if err := CheckOwner(ctx, db, schema); err != nil {
 		return err
 	}
 	exposures, err := FindExposures(ctx, db, schema)
@@ -46,13 +50,19 @@ func CheckMatch(ctx context.Context, db Database, schema string) error {
 		return err
 	}
 	e := JoinExposures(exposures)
-	return &SchemaError{Schema: schema, refusal: fmt.Sprintf("is skipped, because %s; to fix it: %s. If the application needs that, give the "+
-		"outbox a schema of its own", e.Text, e.Remedy)}
+	return &SchemaError{Schema: schema, refusal: fmt.Sprintf("is skipped, because %s; to fix it: %s (docs/setup.md, \"Trusted roles\")", e.Text, e.Remedy)}
+}
+
+// CheckOwner returns a *SchemaError if a schema must be left alone, for example because its owner is not trusted. It is the part of
+// [ReadVersion] that needs no privilege and waits for no lock.
+func CheckOwner(ctx context.Context, db Database, schema string) error {
+	_, err := inspectSchema(ctx, db, schema)
+	return err
 }
 
 // untrustedOwnerRefusal returns the end of a sentence that begins with the name of a schema. owner is the quoted name of a role.
 func untrustedOwnerRefusal(owner string) string {
-	return fmt.Sprintf("is not used, because it belongs to role %s, whose code would run with the rights of this one. Connect as that role, "+
-		"or let the owner of the database create the outbox in another schema. Only if %[1]s is an administrator of yours, and not a tenant "+
-		"or a service: create role outbox_owner; grant outbox_owner to %[1]s", owner)
+	return fmt.Sprintf("is not used, because it belongs to role %s, whose code would run with the rights of your login. If %[1]s is no tenant, "+
+		"and you trust it with all outboxes: grant outbox_owner to %[1]s (if that role is missing: create role outbox_owner). Otherwise log in as "+
+		"%[1]s itself, not with SET ROLE, or move the outbox (docs/setup.md, \"Trusted roles\")", owner)
 }

@@ -55,8 +55,7 @@ func inspectSchema(ctx context.Context, db Database, schema string) (hasOutbox b
 		return false, &SchemaError{Schema: schema, refusal: "belongs to another program, because its schema_version is not a view: choose another --schema"}
 	case c.VersionKind != nil && c.IsOlderForm:
 		return false, &SchemaError{Schema: schema, refusal: "was created by an earlier build, before the first release, and can't be upgraded. " +
-			"Keep it and its relay running, create a new outbox with `outbox-relay migrate --schema NEW`, and change the producers to that one " +
-			"(docs/setup.md, \"From a build before the first release\")"}
+			"Keep it and its relay running, and create a new outbox in another schema (docs/setup.md, \"Moving an outbox to another schema\")"}
 	}
 	return c.VersionKind != nil, nil
 }

@@ -90,6 +90,9 @@ func (c *RunCommand) newOperatorPools(ctx context.Context, relayConfig *relay.Co
 		if byDatabase[e.Database] == nil {
 			poolConfig := connection.ForRelay(e.Database, sql.ApplicationName(schema, relayConfig.Instance))
 			connection.FollowPrimary(poolConfig)
+			if !c.HasMany() { // a request may come before the relay has checked the schema
+				poolConfig.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return sql.CheckOwner(ctx, conn, c.Schema) }
+			}
 			poolConfig.PingTimeout = apiPingTimeout
 			poolConfig.MaxConns, poolConfig.MaxConnIdleTime = apiMaxConns, apiPoolIdleTimeout
 			poolConfig.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // no prepared statements, so that a transaction-mode pooler works

@@ -24,7 +24,6 @@ func (c *checker) checkSchema(ctx context.Context) {
 			c.addError(check, err, "")
 			return
 		}
-		c.pendingChecks = append(c.pendingChecks, c.checkSchemaCreators)
 	}
 	version, err := sql.ReadVersion(ctx, c.conn, c.opts.Schema)
 	if err != nil {
@@ -41,8 +40,8 @@ func (c *checker) checkSchema(ctx context.Context) {
 		c.addOK(check, "%q has version %d", c.opts.Schema, version)
 		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
 	}
-	c.pendingChecks = append(c.pendingChecks, c.checkExposures, c.checkSetup, c.checkPrivileges, c.checkTable, c.checkEvents,
-		c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
+	c.pendingChecks = append(c.pendingChecks, c.checkExposures, c.checkSchemaCreators, c.checkSetup, c.checkPrivileges, c.checkTable,
+		c.checkEvents, c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
 }
 
 // checkFunctions checks whether the SQL functions are as the migrations created them.

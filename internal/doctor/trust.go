@@ -24,16 +24,16 @@ func (c *checker) checkExposures(ctx context.Context) {
 }
 
 // checkSchemaCreators checks that no untrusted role may create schemas. If an outbox is dropped, such a role could create a schema with the
-// same name before the relay of a pattern has noticed.
+// same name while a relay still uses it.
 func (c *checker) checkSchemaCreators(ctx context.Context) {
 	const check = "creators of schemas"
-	found, err := sql.QueryAll(ctx, c.conn, c.statements.DoctorSchemaCreators, nil, pgx.RowToStructByName[sql.Exposure])
+	found, err := query[sql.Exposure](ctx, c, c.statements.DoctorSchemaCreators, pgx.StrictNamedArgs{"schema": c.opts.Schema})
 	switch {
 	case err != nil:
 		c.addError(check, err, "")
 	case len(found) > 0:
 		e := sql.JoinExposures(found)
-		c.add(check, Warning, e.Text+", and so could replace an outbox at the moment when you drop or rename it",
+		c.add(check, Warning, e.Text+", and so could replace this one if you drop or rename it while a relay runs",
 			"stop the relays before you do that, or: "+e.Remedy)
 	default:
 		c.addOK(check, "only trusted roles may create schemas")

@@ -6,6 +6,8 @@ declare
   previous_lock_timeout constant pg_catalog.text := pg_catalog.current_setting('lock_timeout');
   previous_version integer := 0;
   untrusted_owner pg_catalog.text;
+  has_schema boolean;
+  has_view boolean;
 begin
 -- Use PostgreSQL's own functions, even if the search_path of the database contains others with the same names.
 set local search_path = pg_catalog, pg_temp;
@@ -13,12 +15,16 @@ set local search_path = pg_catalog, pg_temp;
 set local lock_timeout = {{.lock_timeout}};
 perform pg_advisory_xact_lock(hashtextextended({{.schema_literal}}, 1));
 
-untrusted_owner := {{template "untrusted_owner.sql" .schema_literal}};
+-- One statement, so that no other role can create the schema between these questions.
+select {{template "untrusted_owner.sql" .schema_literal}},
+       exists (select from pg_namespace where nspname = {{.schema_literal}}),
+       exists (select from pg_views where schemaname = {{.schema_literal}} and viewname = 'schema_version')
+into untrusted_owner, has_schema, has_view;
 if untrusted_owner is not null then
-  raise 'schema % belongs to role %, whose code would run with the rights of this one: connect as that role', {{.schema_literal}}, untrusted_owner;
-elsif not exists (select from pg_namespace where nspname = {{.schema_literal}}) then
+  raise 'schema % belongs to role %, whose code would run with your rights: `outbox-relay migrate` says what to do', {{.schema_literal}}, untrusted_owner;
+elsif not has_schema then
   create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
-elsif exists (select from pg_views where schemaname = {{.schema_literal}} and viewname = 'schema_version') then
+elsif has_view then
   previous_version := (select version from {{.schema}}.schema_version);
   if exists (select from pg_attribute where attrelid = to_regclass({{.table_literal}}) and attname = 'rang') then
     raise 'schema % was created by an earlier build, and can''t be upgraded: `outbox-relay migrate` says how to move', {{.schema_literal}};
