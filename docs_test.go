@@ -65,7 +65,7 @@ func TestPageOfMetrics(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			names = append(names, metric.FindAllString(string(text), -1)...)
+			names = append(names, metric.FindAllString(strings.ReplaceAll(string(text), "outbox_relay.notify", ""), -1)...) // a setting
 		}
 		slices.Sort(names)
 		return slices.Compact(names)

@@ -6,7 +6,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// What becomes due rings no bell, and no scan finds it in these tests.
+// What becomes due sends no notification, and no scan finds it in these tests.
 
 func TestScheduledEventsComeWhenTheyAreDue(t *testing.T) {
 	t.Parallel()

@@ -137,7 +137,7 @@ func TestWithoutNotificationsTheScanFindsAll(t *testing.T) {
 	relay.stop()
 }
 
-// While the listener is away nobody rings; the look after each reconnect has to find what came in between. The next event is
+// While the listener is away no notification arrives; the poll after each reconnect has to find what came in between. The next event is
 // committed only when the last was consumed, so that none is found on behalf of another.
 func TestEventsWaitNoLongerThanForTheListenersReconnect(t *testing.T) {
 	t.Parallel()

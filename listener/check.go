@@ -17,8 +17,8 @@ const (
 	// the check is repeated, and the delay doubles up to maxCheckDelay.
 	minCheckDelay = time.Millisecond
 	maxCheckDelay = 500 * time.Millisecond
-	// counterSearchInterval is the time between two searches for counters that could not be read.
-	counterSearchInterval = time.Second
+	// maxCountersAge is the time after which a check looks up the counters again, because schemas may be replaced or locked.
+	maxCountersAge = time.Second
 )
 
 // checkAfterNotifications checks for commits after each notification, and then until no writer is committing. It returns when ctx is done.
@@ -67,8 +67,7 @@ func (l *Listener) check(ctx context.Context) (mustRepeat bool, err error) {
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err != nil {
-		l.countersExpireAt = time.Now() // one of them may be locked or dropped
+	if l.hasCheckFailed = err != nil; err != nil {
 		return false, err
 	}
 	for _, row := range rows {
@@ -78,7 +77,10 @@ func (l *Listener) check(ctx context.Context) (mustRepeat bool, err error) {
 			mustRepeat = mustRepeat || *row.IsCommitting
 		}
 	}
-	return mustRepeat, nil
+	for _, s := range l.withoutCounter {
+		signal(s.notified)
+	}
+	return mustRepeat || l.mayBeLocked, nil
 }
 
 // knownValues returns the arguments of the statement CheckCommits.
@@ -92,14 +94,15 @@ func (l *Listener) knownValues() pgx.StrictNamedArgs {
 	return pgx.StrictNamedArgs{"counters": counters, "known": known}
 }
 
-// findCounters renews l.byCounter if it has expired. It wakes each outbox whose counter can't be read, because checks leave it out.
+// findCounters looks up the counters, unless it has just done so. After a failed check it leaves out those that are locked.
 func (l *Listener) findCounters(ctx context.Context, conn *pgx.Conn) error {
 	l.mu.Lock()
-	if l.countersExpireAt.IsZero() || time.Now().Before(l.countersExpireAt) {
+	skipLocked := l.hasCheckFailed
+	if !skipLocked && time.Since(l.countersFoundAt) < maxCountersAge {
 		l.mu.Unlock()
 		return nil
 	}
-	l.countersExpireAt = time.Time{}
+	l.countersFoundAt = time.Now()
 	subscriptions := maps.Clone(l.subscriptions)
 	l.mu.Unlock()
 
@@ -107,7 +110,7 @@ func (l *Listener) findCounters(ctx context.Context, conn *pgx.Conn) error {
 		Schema  string
 		Counter uint32
 	}
-	args := pgx.StrictNamedArgs{"schemas": slices.Collect(maps.Keys(subscriptions))}
+	args := pgx.StrictNamedArgs{"schemas": slices.Collect(maps.Keys(subscriptions)), "skip_locked": skipLocked}
 	rows, err := sql.QueryAll(ctx, conn, sql.ForDatabase().FindCounters, args, pgx.RowToStructByPos[counterRow])
 	if err != nil {
 		return fmt.Errorf("looking for the sequences named commits: %w", err)
@@ -117,14 +120,13 @@ func (l *Listener) findCounters(ctx context.Context, conn *pgx.Conn) error {
 	defer l.mu.Unlock()
 	clear(l.byCounter)
 	for _, row := range rows {
-		l.byCounter[row.Counter] = subscriptions[row.Schema]
+		s := subscriptions[row.Schema]
+		if s.counter != row.Counter { // the schema is new, or was replaced
+			s.counter, s.known = row.Counter, 0
+		}
+		l.byCounter[row.Counter] = s
 		delete(subscriptions, row.Schema)
 	}
-	for _, s := range subscriptions {
-		signal(s.notified)
-	}
-	if len(subscriptions) > 0 && l.countersExpireAt.IsZero() {
-		l.countersExpireAt = time.Now().Add(counterSearchInterval)
-	}
+	l.withoutCounter, l.mayBeLocked = subscriptions, skipLocked && len(subscriptions) > 0
 	return nil
 }

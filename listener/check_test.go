@@ -12,6 +12,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
+const takeNotifiersLock = "select pg_advisory_xact_lock((x'6f75746e'::bigint << 32) + generate_series(0, 3))"
+
 // addOutbox creates another outbox in the database, and returns its open subscription.
 func (b *fixture) addOutbox(schema string) *Subscription {
 	b.tb.Helper()
@@ -40,8 +42,7 @@ func (b *fixture) begin(statements string) pgx.Tx {
 // beginSilentCommit returns a transaction that has inserted an event and has run the trigger, but will not notify.
 func (b *fixture) beginSilentCommit(schema string) pgx.Tx {
 	b.tb.Helper()
-	notifier := b.begin(`select count(pg_advisory_xact_lock((x'6f75746e'::bigint << 32) + date_part('epoch', now())::bigint + n))
-		from generate_series(-1, 300) n`)
+	notifier := b.begin(takeNotifiersLock)
 	defer func() { _ = notifier.Rollback(b.tb.Context()) }()
 	return b.begin(fmt.Sprintf(insertInto+"; set constraints all immediate", schema))
 }
@@ -58,6 +59,17 @@ func (b *fixture) awaitChecks(n int64) {
 	b.tb.Helper()
 	before := b.uses.Load()
 	b.eventually("checks", func() bool { return b.uses.Load() >= before+n })
+}
+
+// awaitRest waits until the listener has used no connection between two looks.
+func (b *fixture) awaitRest() {
+	b.tb.Helper()
+	last := int64(-1)
+	b.eventually("the checks have ended", func() bool {
+		before := last
+		last = b.uses.Load()
+		return last == before
+	})
 }
 
 // The notifier writes to an outbox that this listener does not serve. The silent writer commits long after it.
@@ -96,6 +108,57 @@ func TestWriterThatIsCommittingDuringAReconnectIsFound(t *testing.T) {
 	b.reconnect(b.terminate)
 	b.commit(silent)
 	b.await(b.Notified(), "the outbox is woken")
+}
+
+func TestWriterThatIsCommittingWhenTheSubscriptionBeginsIsFound(t *testing.T) {
+	t.Parallel()
+	b := start(t)
+	b.addOutbox("late").Close()
+	b.awaitRest()
+	silent, late := b.beginSilentCommit("late"), b.NewSubscription("late")
+	late.Open()
+	b.commit(silent)
+	b.await(late.Notified(), "the outbox is woken")
+}
+
+// PostgreSQL may deliver a notification before its writer has released the lock.
+func TestWriterThatIsSilencedAfterTheNotificationIsFound(t *testing.T) {
+	t.Parallel()
+	b := start(t)
+	b.begin(takeNotifiersLock)
+	b.exec(`notify outbox_relay, E'elsewhere\n1'`)
+	b.awaitChecks(3)
+	b.insert()
+	b.await(b.Notified(), "the outbox is woken")
+}
+
+func TestOutboxIsCheckedAgainAfterItWasLockedOrReplaced(t *testing.T) {
+	t.Parallel()
+	b := start(t)
+	b.addOutbox("elsewhere").Close()
+	counter := func() (oid uint32) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.withoutCounter["outbox"] == nil {
+			oid = b.counter
+		}
+		return oid
+	}
+	lock := b.begin("alter sequence outbox.commits cache 1")
+	b.eventually("the counter is left out", func() bool { b.exec(fmt.Sprintf(insertInto, "elsewhere")); return counter() == 0 })
+	b.await(b.Notified(), "the outbox is woken instead")
+	b.commit(lock)
+	b.eventually("the counter is back, without a notification", func() bool { return counter() != 0 })
+
+	before := counter()
+	b.exec("alter schema outbox rename to old")
+	if err := b.useConn(t.Context(), func(conn *pgx.Conn) error { return sql.Migrate(t.Context(), conn, "outbox", nil) }); err != nil {
+		t.Fatal(err)
+	}
+	b.eventually("the new counter is found", func() bool {
+		b.exec(fmt.Sprintf(insertInto, "elsewhere"))
+		return counter() != 0 && counter() != before
+	})
 }
 
 func TestNotifierWakesItsOutboxOnce(t *testing.T) {

@@ -64,15 +64,20 @@ type Listener struct {
 	checkRequested chan struct{}               // receives a value when writers may have committed without a notification
 	id             string                      // identifies this Listener; the payloads of its own notifications end with this id
 
-	mu               sync.Mutex
-	session          *session                 // nil if there is no connection
-	subscriptions    map[string]*Subscription // by schema
-	byCounter        map[uint32]*Subscription // by the oid of the counter; without those whose counter can't be read
-	countersExpireAt time.Time                // when byCounter has to be renewed; zero if it is complete
-	roundTrip        time.Duration            // how long the last ping took to arrive; 0 if none has arrived
-	outage           throttle.Throttle
-	wasConnected     bool  // whether there has ever been a connection
-	suspendReason    error // why the Listener must not connect now; nil if it may connect
+	mu            sync.Mutex
+	session       *session                 // nil if there is no connection
+	subscriptions map[string]*Subscription // by schema
+	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
+	outage        throttle.Throttle
+	wasConnected  bool  // whether there has ever been a connection
+	suspendReason error // why the Listener must not connect now; nil if it may connect
+
+	// The result of the last search for the counters. mu guards these fields, too.
+	countersFoundAt time.Time                // zero if the next check has to search again
+	byCounter       map[uint32]*Subscription // by the oid of the counter
+	withoutCounter  map[string]*Subscription // those whose counter can't be read, so that each check wakes them
+	mayBeLocked     bool                     // whether one of these may only be locked, so that checks go on until it is free
+	hasCheckFailed  bool
 }
 
 // session is the state of one connection that LISTENs.

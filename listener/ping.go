@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 const (
@@ -125,9 +127,9 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 		s.isVerified = true
 		l.backOff.Reset()
 		l.logConnected()
-		l.countersExpireAt = time.Now() // this may be another server
+		l.countersFoundAt = time.Time{} // this may be another server
 		l.signalConnectionChanged()
-		signal(l.checkRequested) // a writer may be committing whose notifier has ended before the LISTEN
+		signal(l.checkRequested) // for writers that are silent because of a notification that came before the LISTEN
 	}
 	return nil
 }
@@ -135,6 +137,10 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 func (l *Listener) prepareSession(ctx context.Context, conn *pgx.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
+	// The session is the Listener's own even if a pooler in session mode has kept sql.SetSearchPath from changing it.
+	if _, err := conn.Exec(ctx, "select "+sql.SetSessionSearchPath); err != nil {
+		return fmt.Errorf("setting the search_path of the LISTEN connection: %w", err)
+	}
 	if l.opts.OnVerified != nil {
 		if err := l.opts.OnVerified(ctx, conn); err != nil {
 			return err

@@ -12,9 +12,9 @@ type Subscription struct {
 
 	notified, connectionChanged chan struct{}
 
-	// known is a value of the outbox's counter. All commits up to this one have ended, and the outbox was woken afterwards. Listener.mu
-	// guards it.
-	known int64
+	// Listener.mu guards these fields.
+	counter uint32 // the oid of the outbox's counter; 0 until it was found
+	known   int64  // a value of the counter: all commits up to this one have ended, and the outbox was woken afterwards
 }
 
 // NewSubscription returns a Subscription for the outbox in a schema. It receives nothing until Open is called.
@@ -28,11 +28,11 @@ func (s *Subscription) Open() {
 	l := s.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.subscriptions[s.schema], l.countersExpireAt = s, time.Now()
+	l.subscriptions[s.schema], l.countersFoundAt = s, time.Time{}
 	if _, isDown := l.outage.Age(); isDown {
 		signal(s.connectionChanged)
 	}
-	signal(l.checkRequested) // a writer may be committing whose notifier has ended before
+	signal(l.checkRequested) // for writers that are silent because of a notification that came before this call
 }
 
 // Close ends the subscription.
@@ -41,7 +41,7 @@ func (s *Subscription) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.subscriptions, s.schema)
-	l.countersExpireAt = time.Now()
+	l.countersFoundAt = time.Time{}
 }
 
 // Notified returns a channel that receives a value after a writer has committed to the outbox, whether it has notified or not. It also does
@@ -66,8 +66,8 @@ func (s *Subscription) NotifyOthers(ctx context.Context) error {
 	return s.listener.notify(ctx, s.schema)
 }
 
-// recordNotification wakes the outbox. number is the value that the notifying writer got from the counter, or 0 for another sender. If no
-// commit lies between it and the known ones, the next check need not wake the outbox again. The caller holds Listener.mu.
+// recordNotification wakes the outbox. number is the value that the notifying writer got from the counter, or 0 for another sender. If it is
+// the next one, the check that follows need not wake the outbox again. The caller holds Listener.mu.
 func (s *Subscription) recordNotification(number int64) {
 	signal(s.notified)
 	if number == s.known+1 {

@@ -42,17 +42,18 @@ func TestWriterNotifiesOnce(t *testing.T) {
 	}
 	received := listen(t, writer.Config().ConnString())
 	for statements, want := range map[string][]string{
-		insert + `, ('order', '2', 'order.placed', '{}');` + insert:            {"outbox"},
-		"select outbox.enqueue('order', '1', 'order.placed', '{}')":            {"outbox"},
-		"set local search_path = '';" + insert:                                 {"outbox"},
-		insert + "; set local role pg_monitor":                                 {"outbox"}, // a role without privileges commits
-		insert + "; delete from outbox.events":                                 {"outbox"},
-		"savepoint s;" + insert + "; rollback to s;" + insert:                  {"outbox"},
-		insert + "; savepoint s; set constraints all immediate; rollback to s": {"outbox"},
-		insert + "; set constraints all immediate; truncate outbox.events":     {"outbox"},
-		insert + ";" + strings.Replace(insert, "outbox", `"Other"`, 1):         {"outbox", "Other"},
-		"savepoint s;" + insert + "; rollback to s":                            nil,
-		"set local outbox_relay.notify = off;" + insert:                        nil,
+		insert + `, ('order', '2', 'order.placed', '{}');` + insert:                   {"outbox"},
+		"select outbox.enqueue('order', '1', 'order.placed', '{}')":                   {"outbox"},
+		"set local search_path = '';" + insert:                                        {"outbox"},
+		insert + "; set local role pg_monitor":                                        {"outbox"}, // a role without privileges commits
+		insert + "; delete from outbox.events":                                        {"outbox"},
+		"savepoint s;" + insert + "; rollback to s;" + insert:                         {"outbox"},
+		insert + "; savepoint s; set constraints all immediate; rollback to s":        {"outbox"},
+		insert + "; set constraints all immediate; truncate outbox.events":            {"outbox"},
+		insert + ";" + strings.Replace(insert, "outbox", `"Other"`, 1) + ";" + insert: {"outbox", "Other"},
+		"savepoint s;" + insert + "; rollback to s":                                   nil,
+		insert + "; set local outbox_relay.notify = false":                            nil,
+		"set local outbox_relay.notify = off;" + insert:                               nil,
 	} {
 		exec(t, writer, "begin;"+statements+"; commit")
 		if got := received(); !slices.Equal(got, want) {
@@ -69,7 +70,7 @@ func TestWriterNotifiesOnce(t *testing.T) {
 	}
 }
 
-func TestOpenNotifierSilencesOthersOnlyInItsSecond(t *testing.T) {
+func TestOpenNotifierDoesNotSilenceOthersForLong(t *testing.T) {
 	t.Parallel()
 	writer := migrated(t)
 	stuck, received := open(t, writer.Config().ConnString()), listen(t, writer.Config().ConnString())
@@ -78,10 +79,29 @@ func TestOpenNotifierSilencesOthersOnlyInItsSecond(t *testing.T) {
 		exec(t, writer, insert)
 		return len(received()) == 0
 	})
-	exec(t, writer, "select pg_sleep(1)")
-	exec(t, writer, insert)
-	if len(received()) != 1 {
-		t.Error("a second later it is still silent")
+	stacktest.Eventually(t, "in another second it notifies", func() bool {
+		exec(t, writer, insert)
+		return len(received()) == 1
+	})
+}
+
+// A relay that tests a lock sends no notification, so the writer has to.
+func TestWriterThatMeetsARelaysTestNotifies(t *testing.T) {
+	t.Parallel()
+	writer := migrated(t)
+	other, received := open(t, writer.Config().ConnString()), listen(t, writer.Config().ConnString())
+	const notifierKeys = "((x'6f75746e'::bigint << 32) + generate_series(0, 3))"
+	for locks, want := range map[string]int{
+		"select pg_advisory_xact_lock" + notifierKeys:        0,
+		"select pg_advisory_xact_lock_shared" + notifierKeys: 1,
+		"select pg_advisory_xact_lock" + notifierKeys + ", pg_advisory_xact_lock(x'6f757463'::int, 'outbox.commits'::regclass::int)": 1,
+	} {
+		exec(t, other, "begin;"+locks)
+		exec(t, writer, insert)
+		if got := received(); len(got) != want {
+			t.Errorf("%s: notifies %q", locks, got)
+		}
+		exec(t, other, "rollback")
 	}
 }
 
@@ -97,10 +117,14 @@ func TestWritersDoNotNotifyWhileTheQueueFillsUp(t *testing.T) {
 	}
 }
 
-func TestTriggerNeverFailsACommit(t *testing.T) {
+func TestTriggerNeitherFailsNorBlocksACommit(t *testing.T) {
 	t.Parallel()
 	writer := migrated(t)
 	exec(t, writer, "begin;"+insert+"; set transaction read only; commit")
+	locker := open(t, writer.Config().ConnString())
+	exec(t, locker, "begin; alter sequence outbox.commits cache 1")
+	exec(t, writer, insert)
+	exec(t, locker, "rollback")
 	exec(t, writer, "drop sequence outbox.commits")
 	exec(t, writer, insert)
 }

@@ -82,6 +82,7 @@ func templateData(schema string) map[string]any {
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
 		"commit_class":             commitLockClass,
+		"queued_flag":              "outbox_relay.queued_" + shortHash(schema),
 		"notifier_class":           notifierLockClass,
 		"commits_literal":          quoteLiteral(pgx.Identifier{schema, "commits"}.Sanitize()),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
@@ -103,15 +104,20 @@ const Channel = "outbox_relay"
 const (
 	presenceLockClass = 0x6f757462 // "outb": a relay is alive; the second half is its number
 	commitLockClass   = 0x6f757463 // "outc": a writer is committing; the second half is the oid of the outbox's sequence commits
-	notifierLockClass = 0x6f75746e // "outn": a writer notifies; the second half is the time in seconds
+	notifierLockClass = 0x6f75746e // "outn": a writer notifies; the second half depends on the time
 )
 
 // ApplicationName returns the application_name for the database sessions of a relay. instance is the relay's name, which is the last part.
 // The first part depends only on the schema, so other processes can find the relays of a schema. Sessions that many outboxes share have the
 // schema "*".
 func ApplicationName(schema, instance string) string {
+	return "outbox-relay " + shortHash(schema) + " " + instance
+}
+
+// shortHash returns eight hexadecimal digits that stand for a schema where its name would be too long, or has characters that are not allowed.
+func shortHash(schema string) string {
 	sum := sha256.Sum256([]byte(schema))
-	return "outbox-relay " + hex.EncodeToString(sum[:4]) + " " + instance
+	return hex.EncodeToString(sum[:4])
 }
 
 // quoteLiteral returns s as an SQL string literal. Like PostgreSQL's quote_literal, it is correct for any value of

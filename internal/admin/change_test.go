@@ -131,7 +131,7 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 	if n, err := listener.WaitForNotification(t.Context()); err != nil || n.Payload != `o"ut'box` {
-		t.Errorf("the bell: %v, %v", n, err)
+		t.Errorf("the notification: %v, %v", n, err)
 	}
 	for _, id := range []uuid.UUID{dead, sent} {
 		got := one[string](b, `select concat_ws(' ', status, attempts, lease_expiries, redeliveries, published_at, claim_id,

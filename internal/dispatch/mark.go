@@ -191,7 +191,7 @@ func (r *Relay) logLate(b *batch, marks []event.Mark) {
 		"wake", b.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", b.claim.ID, "cause", cause)
 }
 
-// delay returns how long the event waited for a relay and for RabbitMQ. A relay that is notified or awake claims an event as soon as its
+// delay returns how long the event waited for a relay and for RabbitMQ. A relay that is notified or polls claims an event as soon as its
 // transaction has committed. So the time before that claim was spent in the transaction, and does not count. Nor does it count for bulk
 // events, which are meant to wait.
 func (b *batch) delay(e *event.Event) time.Duration {

@@ -14,7 +14,7 @@ type Reason string
 const (
 	ReasonStart     Reason = "start"     // the relay has just started
 	ReasonNotify    Reason = "notify"    // the listener woke the relay
-	ReasonScan      Reason = "scan"      // the scan interval was over; with --wake=none also the polls after an event
+	ReasonScan      Reason = "scan"      // the scan interval was over, or the relay has --wake=none
 	ReasonDue       Reason = "due"       // a retry or a scheduled event was due
 	ReasonReconnect Reason = "reconnect" // the connection to PostgreSQL or RabbitMQ was lost, and works again
 	ReasonPoll      Reason = "poll"      // the listener was not connected, so the relay polled

@@ -199,7 +199,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	prepare := func(statements string) error {
 		conn := env.connect()
 		name := "'" + conn.Config().Database + "'"
-		_, err := conn.Exec(t.Context(), statements+"; begin; select outbox.enqueue('a', '1', 'e', '{}'); prepare transaction "+name)
+		_, err := conn.Exec(t.Context(), "begin;"+statements+"; select outbox.enqueue('a', '1', 'e', '{}'); prepare transaction "+name)
 		if err == nil {
 			env.exec("commit prepared " + name)
 		}
@@ -211,7 +211,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	isWarning := func(f Finding) bool { return f.Check == "two-phase commit" }
 	findings := env.examine()
 	remedy := findings[slices.IndexFunc(findings, isWarning)].Remedy
-	if err := prepare(regexp.MustCompile(`set \S+ = off`).FindString(remedy)); err != nil {
+	if err := prepare(regexp.MustCompile(`set local \S+ = off`).FindString(remedy)); err != nil {
 		t.Error(err)
 	}
 

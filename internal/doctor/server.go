@@ -60,7 +60,7 @@ func (c *checker) checkServer(ctx context.Context) {
 	if server.MaxPrepared > 0 && !server.HasCitus && !server.IsNotifyOff {
 		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails if the transaction "+
 			"notifies a relay", server.MaxPrepared), "if a service prepares transactions that insert events, switch its notifications off, so that "+
-			"they wait for the scan. In its sessions: set outbox_relay.notify = off; or as a superuser: alter role ROLE set outbox_relay.notify = off; "+
+			"they wait for the scan. In these transactions: set local outbox_relay.notify = off; or as a superuser: alter role ROLE set outbox_relay.notify = off; "+
 			"or for all services: alter table "+c.eventsTable()+" disable trigger events_notify")
 	}
 }

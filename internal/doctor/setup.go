@@ -124,7 +124,7 @@ func (s *setupRow) checkTable(schema string) Finding {
 	switch {
 	case !s.TableExists:
 		f.fail("there is no table "+qualified(schema, "events"),
-			"if it was renamed, rename it back; if it was dropped, restore it from a backup, or migrate a new outbox with another --schema")
+			"if it was renamed, rename it back; if it was dropped, restore it from a backup, or move to another schema (docs/setup.md)")
 	case *s.Partitioned:
 		f.fail("its events are in partitions, which relays can't use, because they find events by their physical position in one table",
 			"move the events to an ordinary table (docs/migrating.md); relays delete old events by themselves (--retention)")
@@ -154,7 +154,7 @@ func (s *setupRow) checkSequence(schema string) Finding {
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	const name = "events_notify"
 	f := Finding{Check: triggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
-	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "outbox_relay.notify", "notify_relays()"} // of s.TriggerDefinition
+	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "notify_relays()"} // of s.TriggerDefinition
 	switch {
 	case s.TriggerEnabled == nil:
 		f.Text, f.Remedy = "trigger "+name+" is missing", restoreRemedy

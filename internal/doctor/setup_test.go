@@ -51,7 +51,7 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 		{
 			"a table made to a partitioned one", "alter table outbox.events rename to old; create table outbox.events (like outbox.old including defaults) partition by range (created_at); " +
 				"grant select, update, delete on outbox.events to $relay; create constraint trigger events_notify after insert on outbox.events initially deferred " +
-				"for each row when (current_setting('outbox_relay.notify') <> 'off') execute function outbox.notify_relays()",
+				"for each row execute function outbox.notify_relays()",
 			"table events", Failure, "its events are in partitions", "to an ordinary table", true,
 		},
 		{"few connections", "alter role $relay connection limit 3", "connection limit", Warning, "may have 3 connections", "connection limit -1", false},

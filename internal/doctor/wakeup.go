@@ -13,7 +13,7 @@ const maxCommitDuration = time.Second
 // wakeUpLock is a row of the statement DoctorWakeupLocks.
 type wakeUpLock struct {
 	ID  string
-	PID int
+	PID int // 0 for a prepared transaction
 	Who string
 }
 
@@ -32,6 +32,9 @@ func (c *checker) checkWakeUpLocks(ctx context.Context) {
 	switch i := slices.IndexFunc(after, func(l wakeUpLock) bool { return slices.Contains(before, l) }); {
 	case err != nil:
 		c.addError(check, err, "")
+	case i >= 0 && after[i].PID == 0:
+		c.add(check, Warning, "a prepared transaction has inserted events without switching notifications off; others like it will fail",
+			"in such transactions: set local outbox_relay.notify = off")
 	case i >= 0:
 		c.add(check, Warning, fmt.Sprintf("pid %d (%s) keeps an advisory lock that is meant only for a commit: events may wait for the scan, or "+
 			"commits for each other", after[i].PID, after[i].Who),

@@ -214,15 +214,18 @@ func (sb *sandbox) reportCommits(ctx context.Context, l layout) error {
 	return err
 }
 
-// reportBesideAnEarlyNotifier measures how late events are while other transactions have run the trigger, but do not commit. A new one
-// begins every ten seconds, because each can silence the others only in the second in which it runs the trigger.
+// reportBesideAnEarlyNotifier measures how late events are while other transactions have run the trigger, but do not commit. Every ten
+// seconds another one becomes the notifier, until three of the lock's four keys are taken.
 func (sb *sandbox) reportBesideAnEarlyNotifier(ctx context.Context) error {
 	in, err := sb.install(ctx, layouts[0])
 	if err != nil {
 		return err
 	}
 	open := startBackground(ctx, func(ctx context.Context) error {
-		for sleep(ctx, sb.bench.scaledDuration(10*time.Second)) == nil {
+		for range 3 {
+			if err := sleep(ctx, sb.bench.scaledDuration(10*time.Second)); err != nil {
+				return err
+			}
 			conn, err := pgx.Connect(ctx, sb.databaseURL)
 			if err != nil {
 				return err
@@ -239,6 +242,7 @@ func (sb *sandbox) reportBesideAnEarlyNotifier(ctx context.Context) error {
 				}
 			}
 		}
+		<-ctx.Done()
 		return nil
 	})
 	_, lags, err := in.runBesideRelay(ctx, 16, 20, 70*time.Second)

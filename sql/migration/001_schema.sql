@@ -224,15 +224,21 @@ create sequence {{.schema}}.commits;
 
 -- Wakes the relays at the commit of a transaction that has inserted events (docs/design.md, "The wake-up"). Transactions that notify commit
 -- one at a time, so only the one that gets the notifier's lock does. The others are found by the check that follows its notification.
--- listener/notifier.pml shows why each step is needed, and in this order. No step waits for another writer.
+-- listener/notifier.pml shows why each step is needed, and in this order.
+--
+-- It is SECURITY DEFINER, because the role at the commit may have no privilege for the schema. It ignores all errors, because a wake-up is
+-- not worth a failed commit, and some drivers would not even report that. The scan then finds the events.
 create function {{.schema}}.notify_relays() returns trigger
-language plpgsql security definer set search_path = pg_catalog, pg_temp -- the role at the commit may have no privilege for the schema
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '50ms'
 as $$
 declare
   has_commit_lock boolean;
   number bigint;
   key bigint;
 begin
+  if not nullif(current_setting('outbox_relay.notify', true), '')::boolean then -- off, for example for two-phase commit
+    return null;
+  end if;
   has_commit_lock := pg_try_advisory_xact_lock_shared({{.commit_class}}, {{.commits_literal}}::regclass::oid::int);
   number := nextval({{.commits_literal}});
   key := {{template "notifier_key.sql" .}};
@@ -243,16 +249,14 @@ begin
     end if;
   end if;
   return null;
-exception when others then -- some drivers lose an error at COMMIT; the scan finds the events
+exception when others then
   return null;
 end $$;
 revoke execute on function {{.schema}}.notify_relays from public;
 
--- The setting outbox_relay.notify switches the trigger off, which two-phase commit needs. Otherwise it holds the oid of the table until
--- the transaction ends, so that the trigger is queued once and not for each row.
+-- The first row of a transaction sets a flag, so that the trigger is queued once and not for each row. Each outbox has its own flag.
 create constraint trigger events_notify after insert on {{.schema}}.events deferrable initially deferred
-  for each row when (case when current_setting('outbox_relay.notify', true) in ('off', new.tableoid::text) then false
-                          else set_config('outbox_relay.notify', new.tableoid::text, true) is not null end)
+  for each row when (case when current_setting('{{.queued_flag}}', true) = 'y' then false else set_config('{{.queued_flag}}', 'y', true) is not null end)
   execute function {{.schema}}.notify_relays();
 
 -- Adds an event, and returns its id. It does the same as an INSERT, and the caller needs the same privileges.

@@ -57,7 +57,7 @@ select r.rolname::text as role,
        exists (select from pg_class where relnamespace = schema and relname = 'commits') as has_counter,
        (select string_agg(coalesce('role ' || (select rolname from pg_roles where oid = nullif(setrole, 0)), 'this database') || ' has ' || setting, ', ')
         from pg_db_role_setting, unnest(setconfig) setting
-        where setdatabase in (0, d.oid) and setting in ('session_replication_role=replica', 'outbox_relay.notify=off')) as trigger_off_for,
+        where setdatabase in (0, d.oid) and setting ~* '^(session_replication_role=replica|outbox_relay.notify=(off|false|no|0))$') as trigger_off_for,
        queue as queue_usage,
        case when queue > 0.1 then
          (select format('pid %s (%s, database %s), open for %s', pid, coalesce(nullif(application_name, ''), usename), datname,
