@@ -96,12 +96,15 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 
 // applyMissing applies the missing migrations, each in a transaction of its own.
 func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
+	const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
 	version, err := m.readVersion(ctx, conn)
 	switch {
 	case err != nil:
 		return err
 	case version > Version():
 		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, version, Version())
+	case version == Version() && m.announced == version:
+		m.report(appliedByAnother, m.Schema, version)
 	case version == Version():
 		m.report("schema %s is up to date, version %d", m.Schema, version)
 	}
@@ -122,7 +125,7 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 			return fmt.Errorf("migrating schema %q to version %d: %w", m.Schema, next, err)
 		}
 		if string(results[len(results)-1].Rows[0][0]) != "t" {
-			m.report("schema %s: another process has applied version %d meanwhile", m.Schema, next)
+			m.report(appliedByAnother, m.Schema, next)
 		}
 	}
 	return nil
