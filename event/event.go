@@ -1,12 +1,12 @@
-// Package event contains the types that the parts of the relay share: a claimed event, the outcome of publishing it, what is written to the
-// table afterwards, and a relay's report about the events that it has published. It uses neither SQL nor AMQP.
+// Package event contains the types that the parts of the relay share: a claimed event, the outcome of publishing it, and a relay's report
+// about the events that it has published. It uses neither SQL nor AMQP.
 //
 // The status of an event changes as follows:
 //
-//	PENDING    -> PUBLISHING   A relay has claimed the event. This counts as an attempt, so that an event that crashes relays becomes DEAD.
+//	PENDING    -> PUBLISHING   A relay has claimed the event. This counts as an attempt.
 //	PUBLISHING -> PUBLISHED    RabbitMQ has confirmed the event.
 //	PUBLISHING -> FAILED       The attempt has failed. The event will be retried at available_at.
-//	PUBLISHING -> PENDING      The attempt was interrupted by an outage, a shutdown, or a full queue, and does not count.
+//	PUBLISHING -> PENDING      The event has to wait, or an outage or a full queue was in its way. The attempt does not count.
 //	PUBLISHING -> DEAD         All attempts have failed, or the event can never be sent. Only an operator can have it sent again.
 //	FAILED     -> PUBLISHING   A relay has claimed the event again.
 //
@@ -53,11 +53,8 @@ type Event struct {
 	Exchange      *string // if nil, the exchange in the relay's settings; if empty, AMQP's default exchange
 	Queue         *string // if not nil, only this queue gets the event, because an operator has redelivered it to this queue
 	CreatedAt     time.Time
-	Attempt       int  // the number of this attempt; the first is 1
-	Redeliveries  int  // how often an operator has redelivered the event
-	Nacked        bool // whether a queue has rejected the event before (basic.nack)
-	// WaitedFor is Outcome.Destination of the event's last outcome, or empty.
-	WaitedFor string
+	Attempt       int // the number of this attempt; the first is 1
+	Redeliveries  int // how often an operator has redelivered the event
 
 	// Oversize is the size of payload, headers and properties in bytes if it is above the relay's limit, and otherwise 0. Then they were
 	// not read, and the event is Unsendable.
@@ -127,40 +124,15 @@ func (v Verdict) String() string {
 	return [...]string{"unsent", "unknown", "acked", "nacked", "returned", "refused", "impossible"}[v]
 }
 
-// Outcome is the result of publishing one event, with details. Reason is a text for people; it is empty for Acked, and if
-// an event goes on waiting for the same reason.
+// Outcome is the result of publishing one event, with details. Reason is a text for people; it is empty for Acked.
 type Outcome struct {
 	Verdict Verdict
 	Reason  string
 	Code    int // RabbitMQ's reply code (AMQP 0-9-1, 1.2), or 0
-	// RetryAfter is the time to wait before the next attempt, because RabbitMQ will probably not accept the event sooner. It is set only for
-	// Unsent, Unknown and Nacked; 0 means that the event can be sent again at once.
+	// RetryAfter is the time to wait before an Unsent or Unknown event is sent again; 0 means at once.
 	RetryAfter time.Duration
-	// Destination names the events that wait together, such as those of one exchange and routing key, or is empty. It is ASCII.
-	// If it is set, RetryAfter can be minutes, because the publisher asks for the events when it can send them.
-	Destination string
-}
-
-// WaitingFilter selects events that wait for a retry, because RabbitMQ did not accept messages for their exchange and routing key.
-type WaitingFilter struct {
-	Destination string // Outcome.Destination of these events
-	Limit       int    // maximum number of events to select, or 0 for all
-}
-
-// Mark contains the new values that the relay writes to the table for a claimed event when its outcome is known.
-type Mark struct {
-	ID            uuid.UUID
-	ClaimID       uuid.UUID     // id of the relay's claim; nothing is written if another relay has claimed the event since
-	Status        Status        // Published, Failed, Pending or Dead
-	Delay         time.Duration // time until a Failed or Pending event may be claimed again
-	Destination   string        // the destination that a Pending event waits for (Outcome.Destination), or empty
-	IgnoreAttempt bool          // true if the attempt does not count, because the event was not the cause of the failure
-	Error         string        // new value of the last_error column; if empty, the column does not change
-	Verdict       Verdict       // saved in the event's timeline if the attempt has failed
-	Code          int           // RabbitMQ's reply code, or 0
-
-	ClaimedAt  time.Time // when the event was claimed, by this process's clock
-	PollReason string    // why the relay polled the table when it found the event, such as notify; saved in the wake column
+	// TimedOut reports whether the verdict is Unknown because the connection worked, but no confirm came within the confirm timeout.
+	TimedOut bool
 }
 
 // Attempt describes one attempt to publish an event, for traces.

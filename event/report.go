@@ -2,8 +2,6 @@ package event
 
 import (
 	"time"
-
-	"github.com/google/uuid"
 )
 
 // Report describes how a relay found the events that it published in the last 24 hours, or since it started. The relay saves it in the
@@ -21,22 +19,8 @@ type Report struct {
 	NotificationsFail   bool                `json:"notifications_are_missing"` // whether a notification was lost, and none has arrived since
 	FoundByReason       map[string]LagStats `json:"found"`                     // by the reason for polling the table, such as notify or scan
 	Advice              string              `json:"advice"`                    // tells people whether to change --scan-interval
-	// Routing is nil until the relay has connected to RabbitMQ.
-	Routing *Routing `json:"routing"`
 	// History contains the last 60 minutes, the oldest first. The last one is the current minute, which is not over yet.
 	History []MinuteStats `json:"history"`
-	// RefusedCount is the number of events whose rows PostgreSQL fails to read or to update (see Refusal). Refusals describes those that it
-	// has refused for the longest time. SaveReport sets both.
-	RefusedCount int       `json:"refused_events"`
-	Refusals     []Refusal `json:"refused"`
-}
-
-// Routing contains the settings that decide where a relay sends events. All relays of an outbox need the same. The host is not among them,
-// because relays may use different nodes of one cluster.
-type Routing struct {
-	Vhost      string `json:"vhost"`
-	Exchange   string `json:"exchange"`
-	RoutingKey string `json:"routing_key"` // the template
 }
 
 // LagStats summarizes the events that a relay found when it polled the table for one reason, such as a notification.
@@ -53,14 +37,4 @@ type MinuteStats struct {
 	Published        int       `json:"published"`
 	MedianLagSeconds float64   `json:"median_lag_seconds"` // 0 if no event was published
 	MaxLagSeconds    float64   `json:"max_lag_seconds"`
-}
-
-// Refusal describes a refused event: PostgreSQL fails to read or to update its row, while the same statement works for other events. Usual
-// causes are a trigger that raises an error, a damaged value, and a row that another session has locked.
-type Refusal struct {
-	ID         uuid.UUID `json:"event_id"`
-	Operation  string    `json:"while"`         // "claiming", "marking" or "taking over from a dead relay"
-	Error      string    `json:"error"`         // PostgreSQL's error message
-	Code       string    `json:"code"`          // PostgreSQL's error code (SQLSTATE)
-	AgeSeconds float64   `json:"since_seconds"` // seconds since the database first refused the event
 }

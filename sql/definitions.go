@@ -27,13 +27,11 @@ func ExpectedDefinitions(schema string) (*Definitions, error) {
 		Indexes: map[string]string{
 			"events_pkey": "btree (id)",
 			"events_new":  "btree (sequence) WHERE (waits_for = 'relay'::text)",
-			"events_due": "btree (waits_for, available_at, sequence) WHERE " +
-				"(waits_for = ANY (ARRAY['claim'::text, 'time'::text, 'schedule'::text, 'destination'::text, 'capacity'::text]))",
+			"events_due":  "btree (waits_for, available_at, sequence) WHERE (waits_for = ANY (ARRAY['time'::text, 'schedule'::text, 'capacity'::text]))",
 			"events_parked": "btree (waits_for, waits_on, sequence) WHERE " +
 				"((waits_for = ANY (ARRAY['destination'::text, 'key'::text, 'resume'::text, 'operator'::text, 'nothing'::text])) AND " +
 				"(published_at IS NULL))",
-			"events_by_key": "btree (ordering_key, ordered_from, sequence) WHERE (((ordering_key)::text <> ''::text) AND " +
-				"(finished_at IS NULL) AND (NOT skipped))",
+			"events_by_key":   "btree (ordering_key, sequence) WHERE holds_key",
 			"events_finished": "btree (finished_at, sequence) WHERE (finished_at IS NOT NULL)",
 		},
 	}

@@ -41,22 +41,20 @@ begin
   grant select, update, delete on outbox.events to outbox_relay;
   grant select on sequence outbox.events_sequence_seq, outbox.commits to outbox_relay;
   grant select on outbox.schema_version, outbox.pauses to outbox_relay;
-  grant select, insert, update, delete on outbox.relays to outbox_relay; -- the relay saves its reports there
-  grant select, insert, update, delete on outbox.bookmarks to outbox_relay;
-  grant execute on function outbox.extend_timeline, outbox.search_start, outbox.next_of_key, outbox.must_wait, outbox.fail_unchanged, outbox.triage, outbox.release
-    to outbox_relay;
+  grant select, insert, update, delete on outbox.owner, outbox.relays to outbox_relay;
+  grant select, update on sequence outbox.heartbeat to outbox_relay;
+  grant execute on function outbox.extend_timeline to outbox_relay;
 
   -- For people on call. They may read events and insert a test event. They redeliver, discard, pause and resume with functions that run with
   -- the rights of the schema's owner.
   grant usage on schema outbox to outbox_operator;
   grant select on outbox.events to outbox_operator;
-  grant select on sequence outbox.events_sequence_seq to outbox_operator;
+  grant select on sequence outbox.events_sequence_seq, outbox.heartbeat to outbox_operator;
   grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
                 payload_bytes, properties, mandatory)
     on outbox.events to outbox_operator;
-  grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.bookmarks, outbox.pauses to outbox_operator;
-  grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume, outbox.search_start, outbox.next_of_key
-    to outbox_operator;
+  grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.owner, outbox.pauses to outbox_operator;
+  grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume to outbox_operator;
 
   -- For consumers. They record in the inbox which events they have handled, and prune the inbox.
   grant usage on schema outbox to outbox_consumer;

@@ -87,7 +87,7 @@ func templateData(schema string) map[string]any {
 		"commits_literal":          quoteLiteral(pgx.Identifier{schema, "commits"}.Sanitize()),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
 		"schema_literal":           quoteLiteral(schema),
-		"presence":                 presenceLockClass,
+		"heartbeat_literal":        quoteLiteral(pgx.Identifier{schema, "heartbeat"}.Sanitize()),
 		"table_literal":            quoteLiteral(pgx.Identifier{schema, "events"}.Sanitize()),
 		"new_literal":              quoteLiteral(pgx.Identifier{schema, "events_new"}.Sanitize()),
 		"due_literal":              quoteLiteral(pgx.Identifier{schema, "events_due"}.Sanitize()),
@@ -102,7 +102,6 @@ const Channel = "outbox_relay"
 
 // The first halves of the keys of advisory locks, which pg_locks shows as classid.
 const (
-	presenceLockClass = 0x6f757462 // "outb": a relay is alive; the second half is its number
 	commitLockClass   = 0x6f757463 // "outc": a writer is committing; the second half is the oid of the outbox's sequence commits
 	notifierLockClass = 0x6f75746e // "outn": a writer notifies; the second half depends on the time
 )

@@ -5,6 +5,6 @@
  cross join lateral (select n.nspowner
                      union
                      select relowner from pg_class
-                     where relnamespace = n.oid and relname in ('schema_version', 'events', 'events_sequence_seq', 'pauses', 'relays')) o (owner)
+                     where relnamespace = n.oid and relname in ('schema_version', 'events', 'events_sequence_seq', 'pauses', 'owner', 'relays')) o (owner)
  where n.nspname = {{.}} and not pg_has_role(owner, current_user, 'member') and not {{template "is_administrator.sql" "owner"}})
 {{- "" -}}

@@ -1,4 +1,4 @@
--- The whole schema, in five parts: events, order, operators, relays, inbox.
+-- The whole schema, in four parts: events, operators, relays, inbox.
 --
 -- Three rules keep a caller's code from running with the rights of another role. sql/privileges_test.go checks them:
 --   - A function sets its search_path if it is SECURITY DEFINER, or if it declares a variable. PL/pgSQL keeps the type that it has found at
@@ -47,13 +47,12 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
 --
 -- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
 --   relay         it is new, and the next claim takes it
---   claim         it was released, handed back or taken over, and the next claim takes it
---   time          until available_at: it is retried or redelivered, or was due a moment after its insert
+--   time          until available_at: it is retried or redelivered
 --   schedule      until available_at: the producer has scheduled it
---   capacity      until live events leave room for it: it is bulk, or one of many that were redelivered or resumed
---   destination   until the destination in waits_on accepts messages again, or until available_at
---   key           until the earlier events with the ordering key in waits_on are finished; such an event is called held
+--   capacity      until live events leave room for it: it is bulk, or one of many that were redelivered
+--   destination   until RabbitMQ accepts events of the type in waits_on again
 --   resume        until the pause of the event type in waits_on ends
+--   key           until the earlier events with the ordering key in waits_on are finished; such an event is called held
 --   operator      it is DEAD
 --   nothing       it is finished: PUBLISHED or DISCARDED
 -- A claim changes status, but neither waits_for nor another indexed column. So it is a HOT update if the page has room for it.
@@ -64,15 +63,13 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
 create table {{.schema}}.events (
   attempts           integer     not null default 0,
   bulk               boolean     default false,
-  nacked             boolean     not null default false,
-  skipped            boolean     not null default false,
-  lease_expiries     integer     not null default 0,
+  holds_key          boolean     not null default false,
+  takeovers          integer     not null default 0,
   redeliveries       integer     not null default (case when pg_catalog.pg_current_xact_id() is not null then 0 end),
   sequence           bigint      not null generated always as identity,
   created_at         timestamptz not null default now(),
   available_at       timestamptz not null default now(),
   due_at             timestamptz,
-  ordered_from       timestamptz,
   held_at            timestamptz,
   claimed_at         timestamptz,
   claim_expires_at   timestamptz,
@@ -81,12 +78,10 @@ create table {{.schema}}.events (
   finished_at        timestamptz,
   id                 uuid        not null default {{.schema}}.uuid_v7(),
   claim_id           uuid,
-  claimed_by         integer,
+  term               bigint,
   status             {{.schema}}.status not null default 'PENDING',
   waits_for          text collate "C" not null default 'relay',
   waits_on           text collate "C",
-  waited_on          text collate "C",
-  held_from          text collate "C",
   ordering_key       varchar(511) collate "C",
   aggregate_type     varchar(255) not null,
   aggregate_id       varchar(255) not null,
@@ -120,23 +115,19 @@ comment on column {{.schema}}.events.bulk is 'whether the event gives way to oth
 comment on column {{.schema}}.events.payload_bytes is 'the body of the message if it is not JSON; instead of payload';
 comment on column {{.schema}}.events.properties is 'an object with any of the AMQP properties priority, expiration, reply_to, correlation_id, content_encoding, type, app_id and timestamp';
 comment on column {{.schema}}.events.mandatory is 'whether the event needs a queue to become PUBLISHED; null: yes, unless the relay has --unroutable=accept';
-comment on column {{.schema}}.events.nacked is 'whether a queue has rejected the event (basic.nack)';
-comment on column {{.schema}}.events.skipped is 'whether the event is DEAD, and later ones with its ordering_key go on without it (--after-dead=continue)';
-comment on column {{.schema}}.events.lease_expiries is 'number of claims that ended without an outcome, because the relay died or was stopped';
+comment on column {{.schema}}.events.holds_key is 'whether the event waits, and later ones with its ordering_key have to wait for it';
+comment on column {{.schema}}.events.takeovers is 'how many relays in a row have died or lost the outbox while they had claimed the event';
 comment on column {{.schema}}.events.redeliveries is 'how often an operator has sent the event again';
 comment on column {{.schema}}.events.available_at is 'the event is not claimed before this time';
 comment on column {{.schema}}.events.due_at is 'when the event could first be sent, if it was scheduled or redelivered; otherwise null, and created_at is that time';
-comment on column {{.schema}}.events.ordered_from is 'later events with the same ordering_key wait for this one only from this time on; null: from its insert on';
 comment on column {{.schema}}.events.held_at is 'when a relay first found that the event has to wait for an earlier one with the same ordering_key';
 comment on column {{.schema}}.events.claimed_at is 'when the event was last claimed';
-comment on column {{.schema}}.events.claimed_by is 'while the event is PUBLISHING: the number of its relay, as in the advisory lock that shows that the relay is alive; negative if it has no such lock';
+comment on column {{.schema}}.events.term is 'while the event is PUBLISHING: the term of the owner that has claimed it';
 comment on column {{.schema}}.events.first_published_at is 'when the event was first PUBLISHED, if it has been redelivered since';
 comment on column {{.schema}}.events.finished_at is 'when the event became PUBLISHED or DISCARDED; the retention counts from here';
 comment on column {{.schema}}.events.claim_id is 'the claim that holds the event, or that published it';
-comment on column {{.schema}}.events.waits_for is 'relay, claim, time, schedule, capacity, destination, key, resume, operator or nothing; while the event is PUBLISHING, what it waited for before';
-comment on column {{.schema}}.events.waits_on is 'the destination, the ordering key or the paused event type that the event waits for; otherwise null';
-comment on column {{.schema}}.events.waited_on is 'the destination that was in waits_on when a relay last made the event due early';
-comment on column {{.schema}}.events.held_from is 'what the event waited for before it was last held';
+comment on column {{.schema}}.events.waits_for is 'relay, time, schedule, capacity, destination, resume, key, operator or nothing; while the event is PUBLISHING, what it waited for before';
+comment on column {{.schema}}.events.waits_on is 'the event type if the event waits for a destination or a resume, its ordering key if it is held; otherwise null';
 comment on column {{.schema}}.events.ordering_key is 'the event is published after all earlier events with the same key; null or empty: it waits for none';
 comment on column {{.schema}}.events.redeliver_to_queue is 'the only queue that gets the event, because an operator has redelivered it to this queue; null when it is PUBLISHED';
 comment on column {{.schema}}.events.wake is 'why the relay that published the event looked for events: notify, scan, due, start, reconnect, poll, backlog or bulk (docs/logs.md)';
@@ -145,17 +136,17 @@ comment on column {{.schema}}.events.timeline is 'failed attempts, redeliveries 
 -- Each index costs every INSERT a little, even if the event does not enter it. So all rare states share events_parked: it contains the
 -- events that wait for a destination, a key, a resume or an operator, and DISCARDED ones.
 create index events_new on {{.schema}}.events (sequence) where waits_for = 'relay';
-create index events_due on {{.schema}}.events (waits_for, available_at, sequence) where waits_for in ('claim', 'time', 'schedule', 'destination', 'capacity');
+create index events_due on {{.schema}}.events (waits_for, available_at, sequence) where waits_for in ('time', 'schedule', 'capacity');
 create index events_parked on {{.schema}}.events (waits_for, waits_on, sequence)
   where waits_for in ('destination', 'key', 'resume', 'operator', 'nothing') and published_at is null;
-create index events_by_key on {{.schema}}.events (ordering_key, ordered_from, sequence) where ordering_key <> '' and finished_at is null and not skipped;
+create index events_by_key on {{.schema}}.events (ordering_key, sequence) where holds_key;
 create index events_finished on {{.schema}}.events (finished_at, sequence) where finished_at is not null;
 
 -- Lets scheduled and bulk events wait apart from the start, so that a million of them are not in the way of new events. If triggers are
 -- disabled, the first claim that meets a scheduled event moves it, and bulk has no effect.
 --
--- An event that is due within {{.clock_tolerance}} stays new, and keeps its place among the events of its ordering key, because a
--- producer's "now" may be that far ahead of the database's.
+-- An event that is due within {{.clock_tolerance}} keeps its place among the events of its ordering key, because a producer's "now" may be
+-- that far ahead of the database's. One that is scheduled for later lets them pass.
 --
 -- The function also refuses an event without a payload, because a constraint or another trigger would cost all writers more.
 create function {{.schema}}.schedule() returns trigger language plpgsql as $$
@@ -168,25 +159,21 @@ begin
     return new;
   elsif new.status operator(pg_catalog.=) 'DEAD' then -- it was copied from another outbox
     new.waits_for := 'operator';
-    return new;
   elsif new.status operator(pg_catalog.=) any ('{PUBLISHED,DISCARDED}') then
     new.waits_for := 'nothing';
     new.finished_at := coalesce(new.published_at, pg_catalog.now());
     return new;
-  end if;
-  if new.available_at operator(pg_catalog.>) (pg_catalog.statement_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}')
-     and new.available_at operator(pg_catalog.<>) new.created_at then
-    new.waits_for := 'schedule';
-    new.due_at := new.available_at;
-    new.available_at := greatest(new.available_at, pg_catalog.clock_timestamp()); -- its time may pass during a long statement
-    new.ordered_from := new.available_at;
-  elsif new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() then
-    new.due_at := new.available_at;
-  end if;
-  if new.bulk then
-    new.waits_for := 'capacity';
+  else
+    if new.available_at operator(pg_catalog.>) pg_catalog.clock_timestamp() and new.available_at operator(pg_catalog.<>) new.created_at then
+      new.due_at := new.available_at;
+    elsif new.bulk is not true then
+      return new;
+    end if;
+    new.waits_for := case when new.bulk then 'capacity' else 'schedule' end;
     new.available_at := greatest(new.available_at, pg_catalog.clock_timestamp()); -- relays do not search the past
   end if;
+  new.holds_key := coalesce(new.ordering_key operator(pg_catalog.<>) '', false) and coalesce(
+    new.due_at operator(pg_catalog.<=) (pg_catalog.clock_timestamp() operator(pg_catalog.+) interval '{{.clock_tolerance}}'), true);
   return new;
 end $$;
 create trigger events_schedule before insert on {{.schema}}.events
@@ -208,10 +195,9 @@ begin
   end if;
   if fitting <> new.waits_for or new.published_at <> new.finished_at then
     update only {{.schema}}.events
-    set waits_for = fitting, waits_on = null, skipped = false,
+    set waits_for = fitting, waits_on = null, holds_key = fitting <> 'nothing' and coalesce(ordering_key, '') <> '',
         available_at = case when fitting = 'time' then greatest(available_at, clock_timestamp()) else available_at end,
-        finished_at = case when fitting = 'nothing' then coalesce(published_at, clock_timestamp()) end,
-        ordered_from = case when old.finished_at is not null or old.skipped then clock_timestamp() else ordered_from end
+        finished_at = case when fitting = 'nothing' then coalesce(published_at, clock_timestamp()) end
     where id = new.id;
   end if;
   return null;
@@ -296,238 +282,35 @@ end $$;
 --   too late    its time has come, or it was claimed or redelivered before
 --   unknown     there is no such event
 --
--- The status alone does not prove that an event was never sent, because a crash of PostgreSQL can lose a claim. But relays claim no event
+-- The status alone does not prove that an event was never sent, because a crash of PostgreSQL can lose a claim. But relays send no event
 -- before its time, and none that is locked. So cancel reads the clock after it has locked the row.
 create function {{.schema}}.cancel(id uuid) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
 as $$
 declare
-  locked record;
+  due timestamptz;
   locked_at timestamptz;
-  is_first boolean := false;
 begin
   -- Other events are not locked, because relays would have to leave them alone until the caller's transaction ends.
-  select e.available_at, e.ordering_key, e.ordered_from into locked from only {{.schema}}.events e
+  select e.available_at into due from only {{.schema}}.events e
   where e.id = cancel.id and e.status = 'PENDING' and e.claimed_at is null and e.redeliveries = 0
     and e.available_at <> e.created_at and e.available_at > clock_timestamp()
   for no key update;
   locked_at := clock_timestamp();
-  if not found or locked.available_at <= locked_at then
+  if not found or due <= locked_at then
     return coalesce((
       select case when e.status = 'DISCARDED' and e.claimed_at is null and e.redeliveries = 0
                     and e.available_at <> e.created_at and e.available_at > e.finished_at then 'cancelled' else 'too late' end
       from only {{.schema}}.events e where e.id = cancel.id), 'unknown');
   end if;
-  -- An event that was due a moment after its insert holds the later ones of its key even before its time.
-  if locked.ordering_key <> '' and locked.ordered_from is null then
-    is_first := cancel.id = (select next.id from {{.schema}}.next_of_key(locked.ordering_key::text, locked_at, at_most => 1) next);
-  end if;
   update only {{.schema}}.events e
-  set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = locked_at,
+  set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, holds_key = false, finished_at = locked_at,
       timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
         'at', locked_at, 'outcome', 'discarded', 'by', session_user, 'text', 'cancelled by its producer'))
   where e.id = cancel.id;
-  if is_first then -- without a notification, which would forbid two-phase commit; relays poll at the event's time anyway
-    perform {{.schema}}.release(array[locked.ordering_key::text], skip_dead => false);
-  end if;
   return 'cancelled';
 end $$;
 revoke execute on function {{.schema}}.cancel from public; -- because it runs with the rights of the schema's owner
-
--- ==== Order ====
---
--- Events with the same ordering key are published one after another (docs/design.md, "Order").
-
--- While an old snapshot is open, vacuum can't remove the entries of finished events from the index events_by_key. A bookmark says where
--- the unfinished events of a key begin, so that searches do not read these entries. Relays move the bookmarks of busy keys from time to
--- time. An old bookmark is as true as a new one, and any may be deleted; searches only become slower.
-create table {{.schema}}.bookmarks (
-  ordering_key   text collate "C" not null,
-  moved_at       timestamptz   not null, -- in the primary key, so that a backward search meets the latest version of the row first
-  sequence       bigint        not null, -- unfinished events without ordered_from have at least this sequence number
-  timed_from     timestamptz   not null, -- the others have at least this ordered_from,
-  timed_sequence bigint        not null, -- and at least this sequence number if their ordered_from is equal to it
-  open_xids      xid8[]        not null, -- transactions that were still open, and so may commit events before the bookmark
-  open_sequences bigint[]      not null, -- for each of them: the lowest possible sequence number of these events
-  open_times     timestamptz[] not null, -- and their earliest possible ordered_from
-  constraint bookmarks_pkey primary key (ordering_key, moved_at)
-);
-
--- Returns one row that says where to begin a search for the unfinished events of a key: at its bookmark, or earlier if a transaction has
--- ended that was open when the bookmark was moved.
-create function {{.schema}}.search_start(key text) returns table (sequence bigint, timed_from timestamptz, timed_sequence bigint)
-language sql stable
-as $$
-  select coalesce(min(least(b.sequence, ended.sequence)), 0), coalesce(min(least(b.timed_from, ended.time)), '-infinity'),
-         coalesce(min(case when ended.time <= b.timed_from then 0 else b.timed_sequence end), 0)
-  from (select * from {{.schema}}.bookmarks where ordering_key = key order by moved_at desc limit 1) b
-  left join unnest(b.open_xids, b.open_sequences, b.open_times) as ended (xid, sequence, time)
-    on pg_visible_in_snapshot(ended.xid, pg_current_snapshot())
-$$;
-
--- Returns the next 50 events of a key that have to be published at the time as_of, in their order. A claim takes no others, so that a slow
--- key can't fill the relay's window of events in flight. Of the scheduled and redelivered events, the 50 that were due first take part.
--- A caller that needs only the first few, or only those up to a sequence number, saves time with at_most or up_to.
-create function {{.schema}}.next_of_key(key text, as_of timestamptz, at_most integer default 50, up_to bigint default 9223372036854775807)
-returns table (id uuid, sequence bigint, status text, waits_for text)
-language sql stable
-as $$
-  select next.*
-  from {{.schema}}.search_start(key) start
-  cross join lateral (
-    (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
-     where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
-       and e.ordered_from is null and e.sequence between start.sequence and up_to
-     order by e.ordered_from, e.sequence limit at_most)
-    union all
-    (select e.id, e.sequence, e.status::text, e.waits_for from only {{.schema}}.events e
-     where e.ordering_key = key and e.ordering_key <> '' and e.finished_at is null and not e.skipped
-       and (e.ordered_from, e.sequence) >= (start.timed_from, start.timed_sequence) and e.ordered_from <= as_of
-     order by e.ordered_from, e.sequence limit 50)) next
-  where next.sequence <= up_to
-  order by next.sequence limit at_most
-$$;
-
--- A claim passes the ids, the ordering keys and the highest sequence number of the events that it wants to take. must_wait returns those
--- that it has to hold instead, because an earlier event is unfinished and not among them.
-create function {{.schema}}.must_wait(ids uuid[], keys text[], last_sequence bigint) returns uuid[]
-language plpgsql set search_path = pg_catalog, pg_temp
-as $$
-declare
-  as_of timestamptz := clock_timestamp();
-  waiting uuid[];
-begin
-  waiting := array(
-    select unnest(ids)
-    except
-    select next.id
-    from (select distinct unnest(keys)) k (key)
-    cross join lateral (select id, bool_and(id in (select unnest(ids))) over (order by sequence rows unbounded preceding) as is_next
-                        from {{.schema}}.next_of_key(key, as_of, up_to => last_sequence)) next
-    where is_next);
-  if waiting <> '{}' then
-    -- An event lies before the bookmark of its key if somebody has set the sequence back. Then all events wait for the next release,
-    -- which searches without the bookmark.
-    delete from {{.schema}}.bookmarks where ordering_key = any (array(
-      select e.ordering_key::text from only {{.schema}}.events e cross join {{.schema}}.search_start(e.ordering_key::text) start
-      where e.id = any (waiting)
-        and case when e.ordered_from is null then e.sequence < start.sequence
-                 else (e.ordered_from, e.sequence) < (start.timed_from, start.timed_sequence) end));
-    if found then
-      return ids;
-    end if;
-  end if;
-  return waiting;
-end $$;
-
--- A claim calls this if it could not change an event that it has locked. It has to fail then, or later events of the key would overtake.
-create function {{.schema}}.fail_unchanged() returns boolean language plpgsql as $$
-begin
-  raise 'the row was not changed, because a BEFORE UPDATE trigger returns null for it' using errcode = 'triggered_data_change_violation';
-end $$;
-
--- A claim passes the rows that it has locked, in its order, and their sizes in bytes. triage handles as many as fit max_bytes, but at least
--- one. It lets those wait whose time has not come, that are paused, or that follow an unfinished event of their key. This is a function, so
--- that claims of ordinary events do not pay for it. The results are:
---   to_claim    the rows that need not wait
---   waiting     id, sequence and ordering_key of the others, and due_in, the seconds until the time that one waits for; or null
---   oversizes   the size of each event with more than max_event_bytes, by its id; or null
-create function {{.schema}}.triage(tids tid[], sizes integer[], max_bytes bigint, max_event_bytes bigint,
-                                   out to_claim tid[], out waiting jsonb, out oversizes jsonb)
-language plpgsql set search_path = pg_catalog, pg_temp
-as $$
-declare
-  as_of constant timestamptz := clock_timestamp();
-  paused constant text[] := array(select event_type from {{.schema}}.pauses);
-  total bigint := 0;
-  ids uuid[];
-  keys text[];
-  last_sequence bigint;
-  waiting_ids uuid[];
-begin
-  for i in 1..cardinality(sizes) loop
-    total := total + sizes[i];
-    if total > max_bytes and i > 1 then
-      tids := tids[:i - 1];
-      exit;
-    elsif sizes[i] > max_event_bytes then
-      oversizes := coalesce(oversizes, '{}') || jsonb_build_object((select id from only {{.schema}}.events where ctid = tids[i]), sizes[i]);
-    end if;
-  end loop;
-  -- By default available_at is equal to created_at. Such an event is due even if the clock was set back.
-  select array_agg(id) filter (where is_blocked), array_agg(id) filter (where has_key and not is_blocked),
-         array_agg(ordering_key) filter (where has_key and not is_blocked), max(sequence)
-  into waiting_ids, ids, keys, last_sequence
-  from (select id, sequence, ordering_key::text, ordering_key <> '' as has_key,
-               available_at <> created_at and available_at > as_of or paused && array['', event_type::text] as is_blocked
-        from only {{.schema}}.events where ctid = any (tids)) e;
-  if ids is not null then
-    waiting_ids := waiting_ids || {{.schema}}.must_wait(ids, keys, last_sequence);
-  end if;
-  to_claim := tids;
-  if waiting_ids <> '{}' then
-    with changed as (
-      update only {{.schema}}.events e
-      set (waits_for, waits_on, held_at, held_from, due_at, ordered_from) = (
-        select cause,
-               case cause when 'key' then e.ordering_key::text
-                          when 'resume' then case when e.event_type = any (paused) then e.event_type::text else '' end end,
-               coalesce(e.held_at, case cause when 'key' then as_of end),
-               case cause when 'key' then e.waits_for end,
-               case when cause in ('time', 'schedule') then e.available_at else e.due_at end,
-               case when cause = 'schedule' then e.available_at
-                    when e.ordered_from > as_of then as_of -- somebody has changed available_at by hand
-                    else e.ordered_from end
-        from (select case when e.available_at <> e.created_at and e.available_at > as_of
-                            then case when e.available_at > as_of + interval '{{.clock_tolerance}}' then 'schedule' else 'time' end
-                          when paused && array['', e.event_type::text] then 'resume'
-                          else 'key' end as cause offset 0) decided)
-      where id = any (waiting_ids)
-      returning id, sequence, ordering_key, case when waits_for in ('time', 'schedule') and isfinite(available_at)
-                                                 then date_part('epoch', available_at - now()) end as due_in)
-    select jsonb_agg(changed) into waiting from changed having count(*) = cardinality(waiting_ids) or {{.schema}}.fail_unchanged();
-    to_claim := array(select ctid from only {{.schema}}.events where ctid = any (tids)); -- the changed rows have moved
-  end if;
-end $$;
-
--- Releases the held events of these keys that no longer have to wait: makes them due, and returns their number. If skip_dead is true, they
--- do not wait for DEAD events. If another session has locked such an event, release waits for the lock. That session may be a claim that
--- only finds out that the event is held, and nobody else would release the event then.
-create function {{.schema}}.release(keys text[], skip_dead boolean) returns integer
-language plpgsql set search_path = pg_catalog, pg_temp
-as $$
-declare
-  as_of timestamptz := clock_timestamp();
-  held uuid[];
-  dead uuid[];
-  released integer := 0;
-begin
-  keys := array(select key from unnest(keys) as key cross join {{.schema}}.next_of_key(key, as_of, at_most => 1)
-                where waits_for = 'key' or skip_dead and waits_for = 'operator');
-  if keys = '{}' then
-    return 0;
-  end if;
-  for round in 1..100 loop -- skips up to 5,000 DEAD events of each key; the next call continues
-    select array_agg(id) filter (where is_next), array_agg(id) filter (where skip_dead and waits_for = 'operator') into held, dead
-    from unnest(keys) as key
-    cross join lateral (select id, waits_for, bool_and(waits_for = 'key') over (order by sequence rows unbounded preceding) as is_next
-                        from {{.schema}}.next_of_key(key, as_of)) next;
-    exit when dead is null;
-    update only {{.schema}}.events set skipped = true where id = any (dead) and waits_for = 'operator';
-  end loop;
-  if held is not null then
-    perform pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
-    as_of := clock_timestamp();
-    -- Events that gave way to others before still do. But those of one key need the same lane, so that one claim takes them all.
-    update only {{.schema}}.events e set waits_for = next.lane, waits_on = null, available_at = as_of
-    from (select id, case when bool_and(held_from in ('capacity', 'schedule')) over key then max(held_from) over key else 'claim' end as lane
-          from only {{.schema}}.events where id = any (held) window key as (partition by ordering_key)
-          order by id) next -- so that two releases lock in the same order
-    where e.id = any (array[next.id]) and e.waits_for = 'key';
-    get diagnostics released = row_count;
-  end if;
-  return released;
-end $$;
 
 -- ==== Operators ====
 --
@@ -581,14 +364,14 @@ begin
   end if;
 end $$;
 
--- Notifies the relays at the commit, as the trigger events_notify does for inserts.
+-- Asks the relay for a scan, at the commit.
 create function {{.schema}}.wake_relays() returns void language sql
 as $$ select pg_notify('outbox_relay', {{.schema_literal}}) where pg_notification_queue_usage() < 0.25 $$;
 
 -- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
 -- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
--- again. This works for events that are PUBLISHED, FAILED or DEAD, and for events that a producer has scheduled for 'infinity', but not for
--- held events. Returns one row for each event: whether it will be sent, and if not, why.
+-- again. This works for events that are PUBLISHED, FAILED or DEAD, for those that wait for their destination, and for those that a producer
+-- has scheduled for 'infinity'. Returns one row for each event: whether it will be sent, and if not, why.
 create function {{.schema}}.redeliver(
   ids     uuid[],
   reason  text,
@@ -618,7 +401,7 @@ begin
     ), changeable as materialized (
       select e.id from only {{.schema}}.events e
       where e.id = any (ids)
-        and (e.status in ('PUBLISHED', 'FAILED', 'DEAD') or e.status = 'PENDING' and e.available_at = 'infinity') and e.waits_for <> 'key'
+        and (e.status in ('PUBLISHED', 'FAILED', 'DEAD') or e.status = 'PENDING' and (e.waits_for = 'destination' or e.available_at = 'infinity'))
       for update skip locked -- so that this function does not wait for a relay
     ), scheduled as (
       select c.id, began + make_interval(secs => coalesce((row_number() over (order by g.position) - 1) / rate, 0)) as due
@@ -626,11 +409,9 @@ begin
     ), changed as (
       update only {{.schema}}.events e
       set status = 'PENDING', waits_for = case when redeliver.bulk or cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
-          attempts = 0, lease_expiries = 0, nacked = false, skipped = false,
+          attempts = 0, takeovers = 0,
           first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
-          available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null, claimed_by = null,
-          -- Later events of the key wait for a repeat only when it is due, but must not overtake an event that was not published yet.
-          ordered_from = case when e.status = 'PUBLISHED' then s.due when e.skipped or e.ordered_from > began then began else e.ordered_from end,
+          available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
           redeliveries = e.redeliveries + 1, redeliver_to_queue = redeliver.queue,
           timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
             'at', clock_timestamp(), 'outcome', 'redelivered', 'by', session_user, 'os_user', os_user, 'text', reason,
@@ -655,7 +436,7 @@ begin
 end $$;
 
 -- Discards events, so that they are never sent. This works for events that are PENDING, FAILED or DEAD. Returns one row for each event:
--- whether it was discarded, and if not, why. Events that waited only for the discarded ones are released.
+-- whether it was discarded, and if not, why. The relay then sends the events that waited only for them.
 create function {{.schema}}.discard(
   ids     uuid[],
   reason  text,
@@ -674,8 +455,7 @@ begin
       for update skip locked
     ), changed as (
       update only {{.schema}}.events e
-      set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, finished_at = clock_timestamp(),
-          claim_id = null, claim_expires_at = null, claimed_by = null,
+      set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, holds_key = false, finished_at = clock_timestamp(),
           timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
             'at', clock_timestamp(), 'outcome', 'discarded', 'by', session_user, 'os_user', os_user, 'text', reason))
       from changeable c
@@ -694,13 +474,10 @@ begin
                 else 'a relay is working on it at this moment: try again' end
     from given g left join changed c on c.id = g.id left join only {{.schema}}.events e on e.id = g.id
     order by g.position;
-  if {{.schema}}.release(array(select distinct e.ordering_key::text from only {{.schema}}.events e where e.id = any (ids) and e.ordering_key <> ''),
-                         skip_dead => false) > 0 then
-    perform {{.schema}}.wake_relays();
-  end if;
+  perform {{.schema}}.wake_relays();
 end $$;
 
--- Each row is a pause. A claim that meets a paused event lets it wait for the resume.
+-- Each row is a pause. If the whole outbox is paused, claims take nothing. Otherwise the relay lets paused events wait for the resume.
 create table {{.schema}}.pauses (
   event_type text collate "C" not null primary key, -- empty: the whole outbox
   paused_at  timestamptz not null default clock_timestamp(),
@@ -751,6 +528,22 @@ revoke execute on function {{.schema}}.redeliver, {{.schema}}.discard, {{.schema
 
 -- ==== Relays ====
 --
+-- The relay that works on this outbox (docs/design.md, "The owner"). The table has at most one row. It is unlogged, so it is empty after a
+-- crash or a fail-over of PostgreSQL. That ends the owner's term, as it must, because its last claims and marks may be lost.
+create unlogged table {{.schema}}.owner (
+  is_only  boolean     not null default true primary key check (is_only),
+  term     bigint      not null,
+  instance text        not null,
+  since    timestamptz not null default clock_timestamp()
+);
+
+-- The time by which the owner will show that it is alive, in milliseconds since 1970. It is a sequence, because changing it leaves no dead rows.
+if current_setting('server_version_num')::int >= 150000 then
+  create unlogged sequence {{.schema}}.heartbeat;
+else
+  create sequence {{.schema}}.heartbeat;
+end if;
+
 -- The latest report of each relay. Each relay writes one regularly. `outbox-relay status` reads the reports here, because it can run on
 -- another host than the relays.
 create table {{.schema}}.relays (

@@ -8,6 +8,6 @@ join pg_class c on c.oid = l.relation
 join pg_namespace n on n.oid = c.relnamespace
 where l.locktype = 'relation' and l.mode = 'AccessExclusiveLock'
   and l.database = (select oid from pg_database where datname = current_database())
-  and n.nspname = @schema::text and c.relname in ('events', 'schema_version', 'pauses', 'relays', 'bookmarks')
+  and n.nspname = @schema::text and c.relname in ('events', 'schema_version', 'pauses', 'relays', 'owner')
 order by l.granted desc, c.relname
 limit 1
