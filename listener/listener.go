@@ -31,7 +31,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Options configure a Listener. All fields but OnVerified are required.
+// Options configure a Listener. All fields are required.
 type Options struct {
 	// Connect opens the connection that LISTENs. It must lead to PostgreSQL itself, not to a pooler in transaction mode.
 	Connect func(ctx context.Context) (*pgx.Conn, error)
@@ -39,9 +39,6 @@ type Options struct {
 	// connection may lead to a pooler (see [sql.Database]).
 	UseConn func(ctx context.Context, use func(*pgx.Conn) error) error
 	Logger  *slog.Logger
-	// OnVerified is called for each connection as soon as it is known not to lead to a pooler in transaction mode, on the goroutine of Run. It
-	// may run statements on conn. After an error the Listener connects again.
-	OnVerified func(ctx context.Context, conn *pgx.Conn) error
 }
 
 const (
@@ -69,8 +66,7 @@ type Listener struct {
 	subscriptions map[string]*Subscription // by schema
 	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
 	outage        throttle.Throttle
-	wasConnected  bool  // whether there has ever been a connection
-	suspendReason error // why the Listener must not connect now; nil if it may connect
+	wasConnected  bool // whether there has ever been a connection
 
 	// The result of the last search for the counters. mu guards these fields, too.
 	countersFoundAt time.Time                // zero if the next check has to search again
@@ -118,32 +114,6 @@ func (l *Listener) RoundTrip() (roundTrip time.Duration, connected bool) {
 	return l.roundTrip, l.session != nil && l.session.isVerified
 }
 
-// Suspend closes the connection, and prevents new ones until Resume is called. The parameter reason is logged as the cause; it must
-// not be nil.
-func (l *Listener) Suspend(reason error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.suspendReason = reason
-	if s := l.session; s != nil {
-		l.recordLoss(reason)
-		_ = s.socket.Close() // unblocks the goroutine that reads from it
-	}
-}
-
-// Resume lets the Listener connect again after Suspend.
-func (l *Listener) Resume() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.suspendReason = nil
-}
-
-// currentSuspendReason returns the reason that was given to Suspend, or nil if the Listener may connect.
-func (l *Listener) currentSuspendReason() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.suspendReason
-}
-
 // Run LISTENs until ctx is done, and reconnects after failures. It starts two goroutines, for pings and for checks, and waits for
 // their end before it returns.
 func (l *Listener) Run(ctx context.Context) {
@@ -168,9 +138,6 @@ func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
 			return nil, ctx.Err()
 		case <-time.After(l.backOff.NextBackOff()):
 		}
-	}
-	if reason := l.currentSuspendReason(); reason != nil {
-		return nil, reason
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -238,10 +205,14 @@ func (l *Listener) signalConnectionChanged() {
 	}
 }
 
-// notify sends a notification for a schema, or a ping if schema is empty.
+// notify sends a notification for a schema, or a ping if schema is empty. Like writers, it does not add to a queue that is filling up.
 func (l *Listener) notify(ctx context.Context, schema string) error {
 	return l.opts.UseConn(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "select pg_catalog.pg_notify($1, $2)", sql.Channel, schema+senderSeparator+l.id)
+		const notify = "select pg_catalog.pg_notify($1, $2) where pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25"
+		tag, err := conn.Exec(ctx, notify, sql.Channel, schema+senderSeparator+l.id)
+		if err == nil && tag.RowsAffected() == 0 {
+			return errors.New("PostgreSQL's notification queue fills up")
+		}
 		return err
 	})
 }

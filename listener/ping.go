@@ -141,11 +141,6 @@ func (l *Listener) prepareSession(ctx context.Context, conn *pgx.Conn) error {
 	if _, err := conn.Exec(ctx, "select "+sql.SetSessionSearchPath); err != nil {
 		return fmt.Errorf("setting the search_path of the LISTEN connection: %w", err)
 	}
-	if l.opts.OnVerified != nil {
-		if err := l.opts.OnVerified(ctx, conn); err != nil {
-			return err
-		}
-	}
 	return setTimeouts(ctx, conn)
 }
 

@@ -10,7 +10,7 @@ type Subscription struct {
 	listener *Listener
 	schema   string
 
-	notified, connectionChanged chan struct{}
+	notified, requested, connectionChanged chan struct{}
 
 	// Listener.mu guards these fields.
 	counter uint32 // the oid of the outbox's counter; 0 until it was found
@@ -19,7 +19,9 @@ type Subscription struct {
 
 // NewSubscription returns a Subscription for the outbox in a schema. It receives nothing until Open is called.
 func (l *Listener) NewSubscription(schema string) *Subscription {
-	return &Subscription{listener: l, schema: schema, notified: make(chan struct{}, 1), connectionChanged: make(chan struct{}, 1)}
+	return &Subscription{
+		listener: l, schema: schema, notified: make(chan struct{}, 1), requested: make(chan struct{}, 1), connectionChanged: make(chan struct{}, 1),
+	}
 }
 
 // Open begins the subscription, before or during Run. The caller has to poll once afterwards. A schema can have one open Subscription at a
@@ -44,9 +46,11 @@ func (s *Subscription) Close() {
 	l.countersFoundAt = time.Time{}
 }
 
-// Notified returns a channel that receives a value after a writer has committed to the outbox, whether it has notified or not. It also does
-// so when an operator or another relay has made events due.
+// Notified returns a channel that receives a value after a writer has committed to the outbox, whether it has notified or not.
 func (s *Subscription) Notified() <-chan struct{} { return s.notified }
+
+// Requested returns a channel that receives a value after an operator has changed events or pauses, or another relay has called NotifyOthers.
+func (s *Subscription) Requested() <-chan struct{} { return s.requested }
 
 // ConnectionChanged returns a channel that receives a value when notifications begin or cease to arrive. RoundTrip tells which. The caller
 // has to poll then, because notifications may have been lost.
@@ -57,18 +61,18 @@ func (s *Subscription) RoundTrip() (roundTrip time.Duration, connected bool) {
 	return s.listener.RoundTrip()
 }
 
-// NotifyOthers sends a notification to the other relays of this outbox, so that they look for events, too. It does nothing while the
-// Listener is suspended.
+// NotifyOthers sends a notification to the other relays of this outbox.
 func (s *Subscription) NotifyOthers(ctx context.Context) error {
-	if s.listener.currentSuspendReason() != nil {
-		return nil
-	}
 	return s.listener.notify(ctx, s.schema)
 }
 
 // recordNotification wakes the outbox. number is the value that the notifying writer got from the counter, or 0 for another sender. If it is
 // the next one, the check that follows need not wake the outbox again. The caller holds Listener.mu.
 func (s *Subscription) recordNotification(number int64) {
+	if number == 0 {
+		signal(s.requested)
+		return
+	}
 	signal(s.notified)
 	if number == s.known+1 {
 		s.known = number

@@ -2,11 +2,7 @@ package scanner
 
 import (
 	"context"
-	"time"
 )
-
-// statementTimeout is the timeout of one statement. If a statement takes longer, its connection is probably dead.
-const statementTimeout = 15 * time.Second
 
 // Bisect finds the items for which a statement fails, such as events whose rows are damaged, and executes it for all others. The function
 // run executes the statement for a list of items. If it fails, Bisect searches for the cause: it calls run for each half of the list, then
@@ -25,7 +21,7 @@ func Bisect[T any](ctx context.Context, items []T, run func(context.Context, []T
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil, isOutage(err):
+		case ctx.Err() != nil, !IsRefusal(err):
 			return err
 		case len(items) == 1:
 			onRefused(items[0], err)
@@ -38,7 +34,7 @@ func Bisect[T any](ctx context.Context, items []T, run func(context.Context, []T
 		return split(right, try(right))
 	}
 	err := try(items)
-	if err == nil || isOutage(err) {
+	if err == nil || !IsRefusal(err) {
 		return err
 	}
 	if err := try(nil); err != nil {

@@ -8,22 +8,22 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// isOutage reports whether err looks like an outage of the database, and not like a problem with one event. Appendix A of
-// PostgreSQL's manual lists the error codes.
-func isOutage(err error) bool {
+// IsRefusal reports whether PostgreSQL has answered a statement with an error that one of its rows may have caused. The statement has
+// changed nothing then. Other errors mean an outage. Appendix A of PostgreSQL's manual lists the error codes.
+func IsRefusal(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting || severity(pg) != "ERROR" {
-		return true
+	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting || isReadOnly(err) || severity(pg) != "ERROR" {
+		return false
 	}
 	if strings.HasPrefix(pg.Routine, "md") && strings.HasSuffix(pg.Routine, "extend") {
-		return true // the table's file can't grow; PostgreSQL reports this with several codes, but always from a function like mdextend
+		return false // the table's file can't grow; PostgreSQL reports this with several codes, but always from a function like mdextend
 	}
 	switch pg.Code {
-	case "25006", "53100", "53300": // read_only_sql_transaction, disk_full, too_many_connections
-		return true
+	case "53100", "53300": // disk_full, too_many_connections
+		return false
 	}
 	class := pg.Code[:min(len(pg.Code), 2)]
-	return class == "08" || class == "40" || class == "57" // connection, transaction rolled back, operator intervention
+	return class != "08" && class != "40" && class != "57" // connection, transaction rolled back, operator intervention
 }
 
 // severity returns ERROR, FATAL or PANIC. It prefers SeverityUnlocalized, because Severity is in the server's language (lc_messages). But
@@ -33,22 +33,14 @@ func severity(pg *pgconn.PgError) string { return cmp.Or(pg.SeverityUnlocalized,
 // errTableLocked explains why a statement has timed out.
 var errTableLocked = errors.New("another session has locked the table (see pg_locks)")
 
-var errNoFreeConn = errors.New("waiting for a free connection (pool_max_conns in the database's URL)")
-
-// errUnchanged means that a statement succeeded, but did not change an event that it should have changed.
-var errUnchanged = &pgconn.PgError{
-	Severity: "ERROR", Code: "27000", // triggered_data_change_violation
-	Message: "the row was not changed, because a BEFORE UPDATE trigger returns null for it",
-}
-
-// isSetupError reports whether err means that a table or function is missing, or that the role lacks a privilege (class 42).
-func isSetupError(err error) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && strings.HasPrefix(pg.Code, "42")
-}
-
 // isLockTimeout reports whether a statement failed because it waited longer than lock_timeout for another session's lock.
 func isLockTimeout(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && pg.Code == "55P03"
+}
+
+// isReadOnly reports whether the server refuses to write. A standby even refuses to read the table owner, because that is unlogged.
+func isReadOnly(err error) bool {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (pg.Code == "25006" || pg.Code == "0A000" && pg.Routine == "get_relation_info")
 }

@@ -23,9 +23,7 @@ type Gauges struct {
 // Sweep, so their part is as old as its last pass.
 func (s *Scanner) ReadGauges(ctx context.Context) (g Gauges, err error) {
 	var published int64
-	f, held := s.sharedFrontier.Load(), s.sweep.counts()
-	g.KeysHeldByDead = held.keysHeldByDead
-	args := f.withLanes(namedArgs{"max_counted": s.maxCounted, "oldest": f.oldest, "held": held.events, "held_since": held.oldest})
+	args := namedArgs{"max_counted": s.maxCounted}
 	err = s.query(ctx, s.statements.Gauges, args, func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()

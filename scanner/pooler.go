@@ -13,7 +13,7 @@ func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text st
 	cached, _ := s.descriptions.Load(text)
 	description, ok := cached.(*pgconn.StatementDescription)
 	if !ok {
-		if description, err = s.db.describe(ctx, conn, text); err != nil {
+		if description, err = describe(ctx, conn, text); err != nil {
 			return err
 		}
 		s.descriptions.Store(text, description)
@@ -24,7 +24,7 @@ func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text st
 	}
 	batch := &pgconn.Batch{}
 	batch.ExecParams("set transaction_isolation = 'read committed'", nil, nil, nil, nil) // must be the first statement; set_config can't set this
-	batch.ExecParams(s.db.localSettingsSQL, nil, nil, nil, nil)
+	batch.ExecParams(localSettingsSQL, nil, nil, nil, nil)
 	batch.ExecParams(text, params.ParamValues, description.ParamOIDs, params.ParamFormats, params.ResultFormats)
 	results := conn.PgConn().ExecBatch(ctx, batch)
 	for i := 0; results.NextResult(); i++ {
@@ -42,9 +42,9 @@ func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text st
 
 // describe returns the types of a statement's parameters and columns, without executing it. pgx would ask for them in a transaction without
 // the settings, and so with the user's search_path and without a lock timeout.
-func (d *Database) describe(ctx context.Context, conn *pgx.Conn, text string) (description *pgconn.StatementDescription, err error) {
+func describe(ctx context.Context, conn *pgx.Conn, text string) (description *pgconn.StatementDescription, err error) {
 	pipeline := conn.PgConn().StartPipeline(ctx)
-	pipeline.SendQueryParams(d.localSettingsSQL, nil, nil, nil, nil)
+	pipeline.SendQueryParams(localSettingsSQL, nil, nil, nil, nil)
 	pipeline.SendPrepare("", text, nil)
 	for err = pipeline.Sync(); err == nil && description == nil; {
 		var result any
@@ -57,16 +57,4 @@ func (d *Database) describe(ctx context.Context, conn *pgx.Conn, text string) (d
 		}
 	}
 	return description, cmp.Or(err, pipeline.Close())
-}
-
-// checkTableLocks returns a lock timeout if a table of a statement is locked, or an error if conn is lost. It only has the statement parsed.
-// It does nothing unless many outboxes share connections to a pooler, whose sessions have no lock timeout.
-func (d *Database) checkTableLocks(ctx context.Context, conn *pgx.Conn, text string) error {
-	if d.sharing == nil || !d.behindPooler.Load() {
-		return nil
-	}
-	if _, err := d.describe(ctx, conn, text); isLockTimeout(err) || conn.IsClosed() {
-		return err
-	}
-	return nil
 }

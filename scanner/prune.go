@@ -16,8 +16,6 @@ const (
 	maxPruneStep = 2000
 	// minPrunePause is the minimum time between two steps of a relay's pruning.
 	minPrunePause = 50 * time.Millisecond
-	// maxPrunedBookmarks is the maximum number of bookmarks that one statement deletes.
-	maxPrunedBookmarks = 50_000
 )
 
 // PruneResult counts the events that were deleted, and those that the database refused to delete.
@@ -26,33 +24,22 @@ type PruneResult struct {
 	Refused      int64     // number of events that the database refuses to delete, for example because of a foreign key
 	RefusedID    uuid.UUID // id of one of the refused events
 	RefusalError error     // why the database refuses to delete this event
-	More         bool      // whether further events may be old enough
 }
 
 // Prune deletes the next PUBLISHED and DISCARDED events that are older than the retention, and returns how long to wait before the next
-// call. That is a moment while there are more, and a minute after the last ones. If there were none, it is a twentieth of the retention,
-// but at least a minute and at most an hour.
+// call. That is a moment while there are more. Otherwise it is a twentieth of the retention, but at least 2 s and at most an hour.
 func (s *Scanner) Prune(ctx context.Context) (result PruneResult, wait time.Duration, err error) {
-	idleInterval := min(max(s.opts.Retention/20, time.Minute), time.Hour)
-	if s.opts.Retention == 0 {
-		idleInterval = time.Hour // the relay deletes published events at once, so there is little left to prune
-	}
 	began := time.Now()
 	more, err := s.pruner.step(ctx, &result)
-	if err == nil && !more && time.Since(s.pruner.restartedAt) >= idleInterval {
-		// Begin with the oldest event again, to find those that were locked or refused before.
-		s.pruner.last, s.pruner.restartedAt = timePosition{}, time.Now()
-	}
-	result.More = more
 	switch {
 	case err != nil:
 		return result, time.Minute, err
 	case more:
 		return result, max(time.Since(began), minPrunePause), nil
-	case result.Deleted > 0:
-		return result, time.Minute, nil
+	case time.Since(s.pruner.restartedAt) >= time.Hour: // begin with the oldest event again, to find those that were locked or refused
+		s.pruner.last, s.pruner.restartedAt = position{}, time.Now()
 	}
-	return result, idleInterval, nil
+	return result, min(max(s.opts.Retention/20, 2*time.Second), time.Hour), nil
 }
 
 // PruneAll deletes all events that were published or discarded more than olderThan ago. After each step it pauses for as long as the step
@@ -88,9 +75,9 @@ type pruner struct {
 	statements *sql.Statements
 	retention  time.Duration
 
-	stepSize    int          // number of events in the next step
-	last        timePosition // the next step continues after this event, so that it does not read the index entries of deleted events
-	restartedAt time.Time    // when last was reset, by this process's clock
+	stepSize    int       // number of events in the next step
+	last        position  // the next step continues after this event, so that it does not read the index entries of deleted events
+	restartedAt time.Time // when last was reset, by this process's clock
 }
 
 // prunableEvent is a row of find_prunable.sql.
@@ -119,7 +106,7 @@ func (p *pruner) step(ctx context.Context, result *PruneResult) (more bool, err 
 	more = len(events) == p.stepSize
 	began := time.Now()
 	err = Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
-		deleted, err := exec(ctx, p.query, p.statements.Prune, namedArgs{"event_ids": pgUUIDs(ids), "retention": p.retention})
+		deleted, err := exec(ctx, p.query, p.statements.Prune, namedArgs{"event_ids": column(ids, pgUUID), "retention": p.retention})
 		result.Deleted += deleted
 		return err
 	}, func(id uuid.UUID, err error) {
@@ -136,21 +123,6 @@ func (p *pruner) step(ctx context.Context, result *PruneResult) (more bool, err 
 		return false, fmt.Errorf("pruning events: %w", err)
 	}
 	last := events[len(events)-1]
-	p.last = timePosition{last.FinishedAt, last.Sequence}
+	p.last = position{last.FinishedAt, last.Sequence}
 	return more, nil
-}
-
-// PruneBookmarks deletes the bookmarks of ordering keys that are no longer busy.
-func (s *Scanner) PruneBookmarks(ctx context.Context) error {
-	for {
-		deleteCtx, cancel := context.WithTimeout(ctx, statementTimeout)
-		deleted, err := exec(deleteCtx, s.query, s.statements.PruneBookmarks, namedArgs{"max_rows": maxPrunedBookmarks})
-		cancel()
-		if err != nil {
-			return fmt.Errorf("pruning bookmarks: %w", err)
-		}
-		if deleted < maxPrunedBookmarks {
-			return nil
-		}
-	}
 }

@@ -1,77 +1,79 @@
 package scanner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// namedArgs contains the arguments of a statement by their names. It is an error if one is missing, or is not used.
+const (
+	// statementTimeout is the default timeout of a statement. If it takes longer, its connection is probably dead.
+	statementTimeout = 15 * time.Second
+	// maxLockedPause is the longest time between two attempts of a statement while its table is locked.
+	maxLockedPause = 500 * time.Millisecond
+)
+
+// namedArgs contains the arguments of a statement by their names.
 type namedArgs = pgx.StrictNamedArgs
 
 // queryFunc executes the statement text with args, and calls read with the rows.
 type queryFunc = func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error
 
 // query executes a statement that skips locked rows. If the statement fails because another session has locked the whole table, as a
-// migration does, query repeats it until the lock is gone or ctx is done.
+// migration does, query repeats it until the lock is gone or the time is over. In between, it leaves the connection to other outboxes.
 func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	for wasLocked := false; ; wasLocked = true {
-		err := s.queryOnce(ctx, text, args, read)
-		if wasLocked && err != nil && ctx.Err() != nil {
-			return fmt.Errorf("%w: %w", errTableLocked, ctx.Err())
-		}
-		if wasLocked && err == nil {
-			s.usage.isLocked.Store(false)
-		}
-		if !isLockTimeout(err) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	for pause := lockTimeout; ; pause = min(2*pause, maxLockedPause) {
+		if err := s.queryOnce(ctx, text, args, read); !isLockTimeout(err) {
 			return err
 		}
-		s.usage.isLocked.Store(true)
-		if !s.db.hasTimeForLock(ctx) {
-			<-ctx.Done()
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", errTableLocked, ctx.Err())
+		case <-time.After(pause):
 		}
 	}
 }
 
-// hasTimeForLock reports whether ctx lasts longer than the lock timeout. If ctx ends during a statement, pgx closes the connection.
-func (d *Database) hasTimeForLock(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
-	return !ok || time.Until(deadline) >= d.lockTimeout*3/2
-}
-
-// queryOnce executes a statement. If another session has locked one of the rows that the statement changes, queryOnce returns an error.
+// queryOnce executes a statement. It returns an error if the statement has to wait for a lock.
 func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
 	text, values, err := s.bind(ctx, text, args)
 	if err != nil {
 		return err
 	}
-	return s.withConn(ctx, func(conn *pgx.Conn) error { return s.queryOn(ctx, conn, text, values, read) })
-}
-
-// queryOn executes a statement on conn.
-func (s *Scanner) queryOn(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
-	d := s.db
-	if d.behindPooler.Load() {
-		err = s.queryBehindPooler(ctx, conn, text, values, read)
-	} else {
-		var rows pgx.Rows
-		if rows, err = conn.Query(ctx, text, values...); err == nil {
-			err = readAndClose(rows, read)
+	err = s.db.Use(ctx, func(conn *pgx.Conn) error {
+		if s.db.behindPooler.Load() {
+			return s.queryBehindPooler(ctx, conn, text, values, read)
 		}
-	}
-	// If the server has become a standby, it refuses to write, but keeps its connections. Close them, because new connections lead to the
-	// primary.
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "25006" { // read_only_sql_transaction
-		d.presence.readOnlyAt.Store(new(time.Now()))
-		d.resetPool()
+		rows, err := conn.Query(ctx, text, values...)
+		if err != nil {
+			return err
+		}
+		return readAndClose(rows, read)
+	})
+	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
+		s.db.pool.Reset()
+		return fmt.Errorf("the database is read-only, or a standby: %w", err)
 	}
 	return err
+}
+
+// withDefaultTimeout returns a context that ends after statementTimeout, unless ctx has a deadline of its own.
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, statementTimeout)
 }
 
 // numberedStatement is a statement whose named parameters were replaced by $1, $2 and so on.
@@ -84,13 +86,13 @@ type numberedStatement struct {
 func (s *Scanner) bind(ctx context.Context, text string, args namedArgs) (string, []any, error) {
 	cached, ok := s.numbered.Load(text)
 	if !ok {
-		names := namedArgs{}
+		names := pgx.NamedArgs{}
 		for name := range args {
 			names[name] = name
 		}
 		numbered, inOrder, err := names.RewriteQuery(ctx, nil, text, nil)
-		if err != nil {
-			return "", nil, err
+		if err != nil || slices.Contains(inOrder, nil) {
+			return "", nil, cmp.Or(err, errors.New("a parameter of the statement has no argument"))
 		}
 		cached = numberedStatement{numbered, inOrder}
 		s.numbered.Store(text, cached)
@@ -132,22 +134,13 @@ func queryAll[T any](ctx context.Context, query queryFunc, rowTo pgx.RowToFunc[T
 	return list, err
 }
 
-// rowToID reads a row that contains only the id of an event.
-func rowToID(row pgx.CollectableRow) (id uuid.UUID, err error) {
-	err = row.Scan((*[16]byte)(&id))
-	return id, err
+// column returns one value for each item, as an array that pgx can encode without reflection. It is never nil, which would be NULL.
+func column[T, V any](items []T, value func(T) V) pgtype.FlatArray[V] {
+	values := make(pgtype.FlatArray[V], len(items))
+	for i, item := range items {
+		values[i] = value(item)
+	}
+	return values
 }
-
-// uuids is a list of ids that pgx can encode without reflection, which took a ninth of the relay's CPU time under load.
-type uuids = pgtype.FlatArray[pgtype.UUID]
 
 func pgUUID(id uuid.UUID) pgtype.UUID { return pgtype.UUID{Bytes: id, Valid: true} }
-
-// pgUUIDs converts ids for pgx. The result is never nil, because pgx would send nil as NULL.
-func pgUUIDs(ids []uuid.UUID) uuids {
-	list := make(uuids, len(ids))
-	for i, id := range ids {
-		list[i] = pgUUID(id)
-	}
-	return list
-}

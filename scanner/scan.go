@@ -6,27 +6,57 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgtype/zeronull"
 )
 
-// Scan searches the indexes from their start, as ClaimNew does with fromStart, but claims nothing. The next call of ClaimNew takes the
-// events that it has found. So a slow search can run on another goroutine, and delays no claim. mayResume is DatabaseState.MayResume.
-func (s *Scanner) Scan(ctx context.Context) (mayResume bool, err error) {
-	var start frontier
-	var found poll
-	var heads []laneHead
-	args := start.withOpenTransactions(start.withLanes(namedArgs{
-		"start": 0, "oldest": 0, "skip_ids": nil, "due_within": time.Duration(0),
-		"claim_id": nil, "claimed_by": nil, "lease": nil, "max_events": 0, "max_bytes": 0, "max_event_bytes": 0,
-	}))
-	err = s.query(ctx, s.statements.ClaimNew, args, func(rows pgx.Rows) error {
-		_, err := readClaim(rows, columns{"oldest": (*zeronull.Int8)(&found.oldest), "lanes": &heads, "has_paused_events": &mayResume})
-		return err
+const (
+	// scanTimeout is long, because a scan reads all index entries that an old snapshot keeps from being removed.
+	scanTimeout = 5 * time.Minute
+	// maxParked is the maximum number of results of FindParked.
+	maxParked = 1000
+)
+
+// Findings is the result of a scan. Pass it to [Frontier.Include].
+type Findings struct {
+	State
+	HasNew bool       // whether there is a new event that can be claimed
+	Parked []WaitsFor // those of ForDestination, ForResume and ForKey for which events wait; FindParked tells more
+
+	poll poll
+}
+
+// Scan searches all indexes from their start, and claims nothing. It returns ErrTermOver if v.Term is over.
+func (s *Scanner) Scan(ctx context.Context, v *Visit) (*Findings, error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	var found Findings
+	err := s.query(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
+		return found.poll.read(rows, columns{"parked": &found.Parked})
 	})
-	if err != nil {
-		return false, fmt.Errorf("scanning for events that were missed: %w", err)
+	if err == nil && !found.poll.isOwner {
+		err = ErrTermOver
 	}
-	found.due = firstPositions(heads)
-	s.scanned.Store(&found)
-	return mayResume, nil
+	if err != nil {
+		return nil, fmt.Errorf("scanning the outbox: %w", err)
+	}
+	found.State, found.HasNew = found.poll.state(), found.poll.firstNew > 0
+	return &found, nil
+}
+
+// Parked describes the events that wait for the same thing.
+type Parked struct {
+	Name     string // their event type, or their ordering key if they are held
+	Sequence int64  // of the first of them; 0 if they are held, and an earlier event still waits in the table
+}
+
+// FindParked returns the groups of events that wait for cause, from the first name above after on. If more is true, call it again with the
+// last name.
+func (s *Scanner) FindParked(ctx context.Context, cause WaitsFor, after string) (groups []Parked, more bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	groups, err = queryAll(ctx, s.query, pgx.RowToStructByName[Parked], s.statements.FindParked,
+		namedArgs{"cause": string(cause), "after": after, "max_groups": maxParked, "continue_after_dead": s.opts.ContinueAfterDead})
+	if err != nil {
+		return nil, false, fmt.Errorf("looking for events that wait for a %s: %w", cause, err)
+	}
+	return groups, len(groups) == maxParked, nil
 }

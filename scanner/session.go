@@ -24,25 +24,23 @@ var sessionSettings = map[string]string{
 	"enable_mergejoin":  "off",
 	"jit":               "off",
 	"plan_cache_mode":   "force_generic_plan",
-	// With a stricter isolation level, statements of several relays would fail with serialization errors.
+	// With a stricter isolation level, statements would fail with serialization errors.
 	"default_transaction_isolation": "read committed",
 	// The caller's context limits the time of a statement. If the database had a shorter timeout, a slow claim would fail at each retry.
 	"statement_timeout":    "0",
 	"idle_session_timeout": "0",
 }
 
-// lockTimeout is the time after which a statement fails if another session has locked the row of an event. It is then repeated without the
-// event.
-const lockTimeout = 500 * time.Millisecond
+// lockTimeout is the time after which a statement fails if it waits for a lock. It is short, because other events or other outboxes wait
+// meanwhile.
+const lockTimeout = 50 * time.Millisecond
 
-// localSettingsSQL returns a statement that applies sessionSettings and a lock timeout to the current transaction only.
-func localSettingsSQL(lockTimeout time.Duration) string {
-	return "select " + applySettings(true, lockTimeout) + ", " + sql.SetLocalSearchPath
-}
+// localSettingsSQL is a statement that applies sessionSettings and the lock timeout to the current transaction only.
+var localSettingsSQL = "select " + applySettings(true) + ", " + sql.SetLocalSearchPath
 
 // applySettings returns SQL expressions that apply sessionSettings to the current transaction if local is true, and otherwise to the
 // session.
-func applySettings(local bool, lockTimeout time.Duration) string {
+func applySettings(local bool) string {
 	// PostgreSQL knows transaction_timeout since version 17.
 	calls := []string{fmt.Sprintf("case when pg_catalog.current_setting('server_version_num')::int operator(pg_catalog.>=) 170000 "+
 		"then pg_catalog.set_config('transaction_timeout', '0', %t) end", local)}
@@ -54,20 +52,16 @@ func applySettings(local bool, lockTimeout time.Duration) string {
 	return strings.Join(calls, ", ")
 }
 
-// inspectServer is called for each new connection. It applies sessionSettings, and finds out whether the server has crashed or was replaced
-// by another one. After a crash or a replacement the last claims and outcomes may be lost, so the next claim searches the indexes from
-// their start.
+// inspectServer is called for each new connection, and applies sessionSettings.
 //
 // Behind a pooler in transaction mode, neither session settings nor prepared statements work. inspectServer recognizes a pooler by
 // comparing the process id that the client got when it connected with that of the server's process. Then queryOnce applies the settings to
 // each transaction, and this connection is closed, because it prepares statements.
 func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
-	var statsResetTime string // PostgreSQL resets its statistics when it recovers from a crash
 	var isDirect bool
-	query := fmt.Sprintf("select coalesce(pg_catalog.pg_stat_get_bgwriter_stat_reset_time()::pg_catalog.text, ''), is_direct, "+
-		"case when is_direct then pg_catalog.concat(%s) end from (select pg_catalog.pg_backend_pid() operator(pg_catalog.=) %d) s (is_direct)",
-		applySettings(false, d.lockTimeout), conn.PgConn().PID())
-	if err := conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&statsResetTime, &isDirect, nil); err != nil {
+	query := fmt.Sprintf("select is_direct, case when is_direct then pg_catalog.concat(%s) end "+
+		"from (select pg_catalog.pg_backend_pid() operator(pg_catalog.=) %d) s (is_direct)", applySettings(false), conn.PgConn().PID())
+	if err := conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&isDirect, nil); err != nil {
 		return fmt.Errorf("preparing a session: %w", err)
 	}
 	if !isDirect {
@@ -76,15 +70,14 @@ func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 			return conn.Close(ctx)
 		}
 	}
-	if d.statsResetTime.Swap(statsResetTime) != statsResetTime {
-		d.epoch.Add(1)
-	}
 	encoding := conn.PgConn().ParameterStatus("server_encoding")
 	d.asciiOnly.Store(!slices.Contains([]string{"UTF8", "SQL_ASCII", ""}, encoding))
-	if isDirect {
-		return d.LockPresence(ctx, conn)
-	}
 	return nil
+}
+
+// Use calls use with a connection for statements on the outbox, and returns its error. It fails soon if the table is locked.
+func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
+	return s.useTable(ctx, "events", use)
 }
 
 // CheckSchema returns a *sql.SchemaError if this build can't use the schema (see [sql.ReadVersion]).
@@ -95,16 +88,29 @@ func (s *Scanner) CheckSchema(ctx context.Context) error {
 	})
 }
 
-// fitEncoding replaces each character beyond ASCII by a question mark if the database's encoding may lack it, because PostgreSQL would
-// refuse the whole statement.
-func (s *Scanner) fitEncoding(text string) string {
-	if !s.db.asciiOnly.Load() {
-		return text
-	}
+// useTable is like Use, for statements that would wait if the given table or view is locked. The sessions of a pooler have no lock timeout,
+// so there it first tests the lock, by having a statement parsed.
+func (s *Scanner) useTable(ctx context.Context, table string, use func(*pgx.Conn) error) error {
+	return s.db.Use(ctx, func(conn *pgx.Conn) error {
+		if s.db.behindPooler.Load() {
+			if _, err := describe(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, table}.Sanitize()); isLockTimeout(err) || conn.IsClosed() {
+				return err
+			}
+		}
+		return use(conn)
+	})
+}
+
+// storableText shortens an error for the column last_error, and removes the characters that the database may be unable to store.
+func (s *Scanner) storableText(text string) string {
+	const maxBytes = 1000
 	return strings.Map(func(r rune) rune {
-		if r > unicode.MaxASCII {
+		switch {
+		case r == 0:
+			return -1
+		case r > unicode.MaxASCII && s.db.asciiOnly.Load():
 			return '?'
 		}
 		return r
-	}, text)
+	}, strings.ToValidUTF8(text[:min(len(text), maxBytes)], ""))
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"text/template"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -78,7 +79,7 @@ func CheckSchemaName(name string) error {
 // identifiers. If the key ends in _literal, they are quoted as string literals instead.
 func templateData(schema string) map[string]any {
 	return map[string]any{
-		"clock_tolerance":          "3 seconds", // how far the clock of a producer may be ahead of the database's
+		"clock_tolerance":          fmt.Sprint(ClockTolerance.Seconds(), " seconds"),
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
 		"commit_class":             commitLockClass,
@@ -86,6 +87,7 @@ func templateData(schema string) map[string]any {
 		"notifier_class":           notifierLockClass,
 		"commits_literal":          quoteLiteral(pgx.Identifier{schema, "commits"}.Sanitize()),
 		"schema":                   pgx.Identifier{schema}.Sanitize(),
+		"owner_literal":            quoteLiteral(pgx.Identifier{schema, "owner"}.Sanitize()),
 		"schema_literal":           quoteLiteral(schema),
 		"heartbeat_literal":        quoteLiteral(pgx.Identifier{schema, "heartbeat"}.Sanitize()),
 		"table_literal":            quoteLiteral(pgx.Identifier{schema, "events"}.Sanitize()),
@@ -95,6 +97,10 @@ func templateData(schema string) map[string]any {
 		"sequence_literal":         quoteLiteral(pgx.Identifier{schema, "events_sequence_seq"}.Sanitize()),
 	}
 }
+
+// ClockTolerance is how far the clock of a producer may be ahead of the database's. An event that is due within this time keeps its place among
+// the events of its ordering key.
+const ClockTolerance = 3 * time.Second
 
 // Channel is the channel of all notifications. A payload begins with the schema of an outbox. A writer adds a line break and the number of
 // its commit.

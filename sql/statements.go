@@ -8,39 +8,41 @@ import (
 	"unicode"
 )
 
-// Statements contains the SQL statements that relays execute. Each field is the text of the file with its name: ClaimNew is
-// statement/claim_new.sql. The comment at the top of each file describes the parameters, which are passed as pgx.StrictNamedArgs, and the
-// columns of the result.
+// Statements contains the SQL statements that relays execute. Each field is the text of the file with its name: MarkPublished is
+// statement/mark_published.sql. The comment at the top of each file describes the parameters, which are passed by their names, and the result.
 type Statements struct {
-	ClaimNew         string
-	ClaimNotified    string
-	ClaimDue         string
-	ClaimByID        string
-	FindClaimable    string
-	FindClaimed      string
-	TakeOver         string
-	RenewLeases      string
-	Mark             string
-	MarkPublished    string
-	DeletePublished  string
-	MarkBeforeDelete string
-	FindUnmarked     string
-	FindLocked       string
-	RetryWaiting     string
-	Release          string
-	Sweep            string
-	FindResumable    string
-	ResumeEvents     string
-	MoveBookmarks    string
-	Prune            string
-	FindPrunable     string
-	PruneBookmarks   string
-	Gauges           string
-	SaveReport       string
+	Claim          map[string]string // by the name of the search in fragment/search.sql
+	Mark           string
+	MarkPublished  string
+	Scan           string
+	FindParked     string
+	ReadOwner      string
+	TakeOver       string
+	EndFrozenOwner string
+	Heartbeat      string
+	Resign         string
+	Prune          string
+	FindPrunable   string
+	Gauges         string
+	SaveReport     string
 }
 
 // ForRelay returns the Statements for a schema.
-func ForRelay(schema string) (*Statements, error) { return load[Statements](templateData(schema)) }
+func ForRelay(schema string) (*Statements, error) {
+	data := templateData(schema)
+	statements, err := load[Statements](data)
+	if err != nil {
+		return nil, err
+	}
+	statements.Claim = map[string]string{}
+	for _, search := range []string{"new", "lane", "gates", "keys", "ids"} {
+		data["search"] = search
+		if statements.Claim[search], err = loadStatement("Claim", data); err != nil {
+			return nil, err
+		}
+	}
+	return statements, nil
+}
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
@@ -51,7 +53,6 @@ type DatabaseStatements struct {
 	FindLockHolders string
 	FindSchemas     string
 	InspectSchema   string
-	LockPresence    string
 	Setup           string
 }
 
@@ -116,24 +117,30 @@ func ForDoctor(schema string) (*DoctorStatements, error) {
 	return load[DoctorStatements](templateData(schema))
 }
 
-// load returns a struct of type T, whose fields are all strings. It reads each field from the SQL file with its name: ClaimNew from
-// claim_new.sql. The files are templates, and data contains the values to insert.
+// load returns a struct of type T, with a statement in each field that is a string.
 func load[T any](data map[string]any) (*T, error) {
 	var statements T
-	fields := reflect.ValueOf(&statements).Elem()
-	for i := range fields.NumField() {
-		name := "statement/" + snakeCase(fields.Type().Field(i).Name) + ".sql"
-		text, err := files.ReadFile(name)
-		if err != nil {
-			return nil, fmt.Errorf("reading embedded SQL: %w", err)
+	for field, value := range reflect.ValueOf(&statements).Elem().Fields() {
+		if value.Kind() != reflect.String {
+			continue
 		}
-		rendered, err := render(name, removeComments(string(text)), data)
+		text, err := loadStatement(field.Name, data)
 		if err != nil {
 			return nil, err
 		}
-		fields.Field(i).SetString(rendered)
+		value.SetString(text)
 	}
 	return &statements, nil
+}
+
+// loadStatement reads the file of a statement: mark_published.sql for MarkPublished. The file is a template, and data contains the values to insert.
+func loadStatement(name string, data map[string]any) (string, error) {
+	name = "statement/" + snakeCase(name) + ".sql"
+	text, err := files.ReadFile(name)
+	if err != nil {
+		return "", fmt.Errorf("reading embedded SQL: %w", err)
+	}
+	return render(name, removeComments(string(text)), data)
 }
 
 // removeComments removes the lines that contain only a comment, so that pg_stat_activity shows the statement itself.
@@ -148,7 +155,7 @@ func removeComments(text string) string {
 	return b.String()
 }
 
-// snakeCase turns ClaimNew into claim_new.
+// snakeCase turns MarkPublished into mark_published.
 func snakeCase(name string) string {
 	var b strings.Builder
 	for i, r := range name {

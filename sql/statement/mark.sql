@@ -1,45 +1,36 @@
--- Marks events: writes the outcomes of publishing to the table. The events may be from several claims. An event does not change if it no
--- longer belongs to the given claim, because it was taken over. Marking an event as PUBLISHED twice is harmless.
--- All parameters except the name of the relay are arrays with one element for each event:
---   @event_ids
---   @claim_ids       the claims that the events belong to
---   @statuses        the new status: PUBLISHED, FAILED, PENDING or DEAD
---   @delays          seconds until an event that is FAILED or PENDING is due again
---   @destinations    the destination that a PENDING event waits for, or empty
---   @uncounted       1: the attempt does not count, so it is subtracted from the attempts; 0: it counts
---   @errors          the new last_error; null: keep the old one
---   @outcomes        what happened, for the timeline, such as returned; null: no new entry
---   @codes           RabbitMQ's reply codes for the timeline, or null
---   @relay           the name of this relay, for the timeline
---   @since_claims    seconds since each event was claimed
---   @wakes           why the relay polled the table when it found each event: notify, scan and so on
--- Returns the ids of the marked events.
-update only {{.schema}}.events e
-set status = o.status,
-    waits_for = case when o.status = 'PUBLISHED' then 'nothing' when o.status = 'DEAD' then 'operator'
-                     when o.destination <> '' then 'destination' when e.bulk then 'capacity' when o.delay > 0 then 'time' else 'claim' end,
-    waits_on = nullif(o.destination, ''),
-    published_at = case when o.status = 'PUBLISHED' then now() end,
-    finished_at = case when o.status = 'PUBLISHED' then now() end,
-    available_at = case when o.status in ('PUBLISHED', 'DEAD') then e.available_at
-                        else clock_timestamp() + pg_catalog.make_interval(secs => o.delay) end,
-    nacked = e.nacked or o.outcome is not distinct from 'nacked',
-    attempts = e.attempts - o.uncounted,
-    claim_id = case when o.status = 'PUBLISHED' then e.claim_id end,
-    claim_expires_at = null, claimed_by = null,
-    redeliver_to_queue = case when o.status <> 'PUBLISHED' then e.redeliver_to_queue end,
-    claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake,
-    last_error = coalesce(o.error, e.last_error),
-    timeline = case when o.outcome is null then e.timeline
-                    else {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
-                      'at', clock_timestamp(), 'attempt', e.attempts, 'claim_id', e.claim_id, 'relay', @relay::text,
-                      'outcome', o.outcome, 'code', o.code, 'text', left(o.error, 500),
-                      'until', case o.status when 'FAILED' then clock_timestamp() + pg_catalog.make_interval(secs => o.delay) end)) end
-from unnest(@event_ids::uuid[], @claim_ids::uuid[], @statuses::text[], @delays::float8[], @uncounted::int[], @errors::text[], @outcomes::text[],
-            @codes::int[], @since_claims::float8[], @wakes::text[], @destinations::text[])
-     as o (id, claim_id, status, delay, uncounted, error, outcome, code, since_claim, wake, destination)
-where {{template "has_id.sql" "o.id"}} and e.claim_id = o.claim_id
-  and (e.status = 'PUBLISHING' or e.status = 'PUBLISHED' and o.status = 'PUBLISHED')
-  -- The transaction needs its id before it reads the clock (docs/design.md, "The frontier").
-  and pg_current_xact_id() is not null
-returning e.id
+-- Marks events: ends their claims, and writes what the relay has decided. The arrays have an element for each scanner.Mark.
+--   @term    of the relay; once it is over, events can only be marked as PUBLISHED
+--   @relay   the name of the relay, for the timeline
+-- Returns the events that were not marked, and whether they still belong to their claim. If so, they are locked, or a trigger keeps them unchanged.
+with marks as materialized (
+  select * from unnest(@ids::uuid[], @claim_ids::uuid[], @wakes::text[], @ages::float8[], @statuses::text[], @waits_for::text[], @waits_on::text[],
+                       @holds_key::boolean[], @delays::float8[], @outcomes::text[], @codes::int[], @errors::text[])
+           as m (id, claim_id, wake, age, status, waits_for, waits_on, holds_key, delay, outcome, code, error)
+), locked as materialized (
+  select m.*, e.ctid as tid from marks m join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}}
+  where e.claim_id = m.claim_id and e.status = 'PUBLISHING' and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}})
+  for no key update of e skip locked
+), marked as (
+  update only {{.schema}}.events e
+  set status = m.status, waits_for = m.waits_for, waits_on = nullif(m.waits_on, ''), holds_key = m.holds_key, wake = m.wake,
+      attempts = e.attempts - (m.status = 'PENDING')::int, takeovers = case when m.status = 'DEAD' then e.takeovers else 0 end,
+      claim_id = case when m.status = 'PUBLISHED' then e.claim_id end, claim_expires_at = null, term = null,
+      claimed_at = case when m.waits_for <> 'schedule' then e.claimed_at end, -- so that cancel knows that it was not sent
+      published_at = case when m.status = 'PUBLISHED' then now() - make_interval(secs => m.age) end,
+      finished_at = case when m.status = 'PUBLISHED' then now() end,
+      redeliver_to_queue = case when m.status <> 'PUBLISHED' then e.redeliver_to_queue end,
+      available_at = case when m.waits_for in ('time', 'capacity') then clock_timestamp() + make_interval(secs => m.delay)
+                          when m.waits_for = 'schedule' then greatest(e.available_at, clock_timestamp()) else e.available_at end,
+      due_at = case when m.waits_for = 'schedule' then e.available_at else e.due_at end,
+      held_at = coalesce(e.held_at, case when m.waits_for = 'key' then now() end),
+      last_error = coalesce(nullif(m.error, ''), e.last_error),
+      timeline = case when m.outcome = '' then e.timeline else {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+        'at', clock_timestamp(), 'attempt', e.attempts, 'claim_id', e.claim_id, 'relay', @relay::text,
+        'outcome', m.outcome, 'code', nullif(m.code, 0), 'text', left(m.error, 500),
+        'until', case when m.status = 'FAILED' then clock_timestamp() + make_interval(secs => m.delay) end)) end
+  from locked m where e.ctid = m.tid
+  returning e.id
+)
+select m.id, e.id is not null as is_claimed
+from marks m left join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}} and e.claim_id = m.claim_id
+where m.id not in (select id from marked) and e.status is distinct from 'PUBLISHED'

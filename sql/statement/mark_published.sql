@@ -1,11 +1,6 @@
--- Marks events as PUBLISHED. It takes half the time of mark.sql, which can write all outcomes.
--- All parameters are arrays with one element for each event:
---   @event_ids
---   @claim_ids      the claims that the events belong to
---   @since_claims   seconds since each event was claimed
---   @wakes          why the relay polled the table when it found each event: notify, scan and so on
+-- Marks events as PUBLISHED, in half the time of mark.sql. The arrays have an element for each scanner.Mark.
 update only {{.schema}}.events e
-set status = 'PUBLISHED', waits_for = 'nothing', waits_on = null, published_at = now(), finished_at = now(),
-    claim_expires_at = null, claimed_by = null, redeliver_to_queue = null, claimed_at = now() - pg_catalog.make_interval(secs => o.since_claim), wake = o.wake
-from unnest(@event_ids::uuid[], @claim_ids::uuid[], @since_claims::float8[], @wakes::text[]) as o (id, claim_id, since_claim, wake)
-where {{template "has_id.sql" "o.id"}} and e.claim_id = o.claim_id and e.status in ('PUBLISHING', 'PUBLISHED')
+set status = 'PUBLISHED', waits_for = 'nothing', waits_on = null, holds_key = false, wake = m.wake, redeliver_to_queue = null,
+    published_at = now() - make_interval(secs => m.age), finished_at = now(), claim_expires_at = null, term = null
+from unnest(@ids::uuid[], @claim_ids::uuid[], @wakes::text[], @ages::float8[]) as m (id, claim_id, wake, age)
+where {{template "has_id.sql" "m.id"}} and e.claim_id = m.claim_id and e.status = 'PUBLISHING'

@@ -1,4 +1,4 @@
--- Saves the report of a relay, and deletes reports that are more than a week old. An idle relay may report only with every seventh scan.
+-- Saves the report of a relay, and deletes reports that are more than a week old.
 --   @relay    the relay's name
 --   @report   the report, as JSON
 with deleted as (

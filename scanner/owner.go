@@ -1,0 +1,72 @@
+package scanner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// ErrTermOver means that this relay no longer owns the outbox. Another one has taken over, or PostgreSQL has crashed or failed over.
+var ErrTermOver = errors.New("the outbox has another owner, or the database has lost its last changes")
+
+// Term identifies the time for which one relay owns an outbox without interruption. The upper 32 bits are random, and identify the relay.
+// The lower ones count its terms. 0 means none.
+type Term int64
+
+// FirstTerm returns the first term of a relay. Add 1 for the next.
+func FirstTerm() Term { return Term(1+rand.Int64N(math.MaxInt32)) << 32 }
+
+// IsOfSameRelay reports whether two terms belong to the same relay.
+func (t Term) IsOfSameRelay(other Term) bool { return t>>32 == other>>32 }
+
+// Owner describes the relay that owns an outbox.
+type Owner struct {
+	Term            Term
+	Instance        string
+	Heartbeat       int64   // changes with each sign of life
+	ValidForSeconds float64 // time until the next sign of life is overdue; negative if it is
+}
+
+// ReadOwner returns the owner of the outbox.
+func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
+	owners, err := queryAll(ctx, s.query, pgx.RowToStructByName[Owner], s.statements.ReadOwner, nil)
+	if err != nil {
+		return Owner{}, fmt.Errorf("reading the owner of the outbox: %w", err)
+	}
+	return owners[0], nil
+}
+
+// TakeOver begins a term, and promises a sign of life within validFor. It returns false if another relay was quicker, or if a statement
+// of the previous term is still running. If that statement waits for its relay, TakeOver ends its session, so that the next call succeeds.
+func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor time.Duration) (ok bool, err error) {
+	changed, err := exec(ctx, s.queryOnce, s.statements.TakeOver, namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor})
+	if isLockTimeout(err) {
+		_, err = exec(ctx, s.queryOnce, s.statements.EndFrozenOwner, nil)
+	}
+	if err != nil {
+		return false, fmt.Errorf("taking over the outbox: %w", err)
+	}
+	return changed > 0, nil
+}
+
+// Heartbeat promises the next sign of life within validFor, unless the term is over. Claim and Scan do so, too.
+func (s *Scanner) Heartbeat(ctx context.Context, term Term, validFor time.Duration) error {
+	if _, err := exec(ctx, s.queryOnce, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor}); err != nil {
+		return fmt.Errorf("showing that the owner is alive: %w", err)
+	}
+	return nil
+}
+
+// Resign ends a term. ok is false if it was over already.
+func (s *Scanner) Resign(ctx context.Context, term Term) (ok bool, err error) {
+	deleted, err := exec(ctx, s.queryOnce, s.statements.Resign, namedArgs{"term": term})
+	if err != nil {
+		return false, fmt.Errorf("giving up the outbox: %w", err)
+	}
+	return deleted > 0, nil
+}
