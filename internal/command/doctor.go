@@ -14,6 +14,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -40,26 +41,26 @@ func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	count := map[doctor.Level]int{}
+	count := map[setup.Level]int{}
 	for _, f := range findings {
 		count[f.Level]++
 	}
 	if c.isJSON() {
 		err = json.NewEncoder(env.Stdout).Encode(struct {
-			Findings []doctor.Finding `json:"findings"`
-			Failures int              `json:"failures"`
-		}{findings, count[doctor.Failure]})
+			Findings []setup.Finding `json:"findings"`
+			Failures int             `json:"failures"`
+		}{findings, count[setup.Failure]})
 	} else {
 		err = printText(env.Stdout, findings)
 	}
-	if err == nil && count[doctor.Failure] > 0 {
-		return fmt.Errorf("%d of %d checks failed", count[doctor.Failure], len(findings))
+	if err == nil && count[setup.Failure] > 0 {
+		return fmt.Errorf("%d of %d checks failed", count[setup.Failure], len(findings))
 	}
 	return err
 }
 
 // examineOne returns the findings of the only outbox, or of the chosen one.
-func (c *DoctorCommand) examineOne(ctx context.Context) ([]doctor.Finding, error) {
+func (c *DoctorCommand) examineOne(ctx context.Context) ([]setup.Finding, error) {
 	o, err := c.options(cmp.Or(c.ChosenEntry, &c.Entries()[0]), c.Schema)
 	if err != nil {
 		return nil, err
@@ -91,7 +92,7 @@ func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Option
 }
 
 // nameFindings returns a copy of findings with the name of their outbox, also in the commands that they suggest. name may be empty.
-func nameFindings(findings []doctor.Finding, name string) []doctor.Finding {
+func nameFindings(findings []setup.Finding, name string) []setup.Finding {
 	named := slices.Clone(findings)
 	for i := range named {
 		f := &named[i]
@@ -100,7 +101,7 @@ func nameFindings(findings []doctor.Finding, name string) []doctor.Finding {
 	return named
 }
 
-func printFindings(w io.Writer, findings []doctor.Finding) error {
+func printFindings(w io.Writer, findings []setup.Finding) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, f := range findings {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Level, f.Check, replaceControls(f.Text))

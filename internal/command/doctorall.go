@@ -13,6 +13,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 )
 
 // examineAll returns the findings of all outboxes. Notifications are tested once for each database, and each exchange is checked once.
-func (c *DoctorCommand) examineAll(ctx context.Context) (findings []doctor.Finding, err error) {
+func (c *DoctorCommand) examineAll(ctx context.Context) (findings []setup.Finding, err error) {
 	entries := c.Entries()
 	if c.ChosenEntry != nil {
 		entries = []config.Entry{*c.ChosenEntry}
@@ -38,7 +39,7 @@ func (c *DoctorCommand) examineAll(ctx context.Context) (findings []doctor.Findi
 	}
 	var brokerCheck sync.WaitGroup
 	brokerCheck.Go(func() { findings = c.examineBrokers(ctx, entries, options) })
-	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) ([]doctor.Finding, error) {
+	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) ([]setup.Finding, error) {
 		o := options[t.entry.Name]
 		o.Schema = t.schema
 		return doctor.ExamineOutbox(ctx, conn, o, notifications[t.entry.Database])
@@ -46,20 +47,20 @@ func (c *DoctorCommand) examineAll(ctx context.Context) (findings []doctor.Findi
 	brokerCheck.Wait()
 	for _, r := range results {
 		if r.err != nil {
-			r.value = []doctor.Finding{{Check: "PostgreSQL", Level: doctor.Failure, Text: r.err.Error()}}
+			r.value = []setup.Finding{{Check: "PostgreSQL", Level: setup.Failure, Text: r.err.Error()}}
 		}
 		findings = append(findings, nameFindings(r.value, r.name)...)
 	}
 	for _, e := range entries {
-		if !slices.ContainsFunc(results, func(r visitResult[[]doctor.Finding]) bool { return r.entry.Name == e.Name }) {
-			findings = append(findings, doctor.Finding{Outbox: e.OutboxName(e.Schema), Check: "schema", Level: doctor.Warning, Text: noOutboxText})
+		if !slices.ContainsFunc(results, func(r visitResult[[]setup.Finding]) bool { return r.entry.Name == e.Name }) {
+			findings = append(findings, setup.Finding{Outbox: e.OutboxName(e.Schema), Check: "schema", Level: setup.Warning, Text: noOutboxText})
 		}
 	}
 	return findings, err
 }
 
 // examineBrokers returns the findings about RabbitMQ for each entry.
-func (c *DoctorCommand) examineBrokers(ctx context.Context, entries []config.Entry, options map[string]doctor.Options) []doctor.Finding {
+func (c *DoctorCommand) examineBrokers(ctx context.Context, entries []config.Entry, options map[string]doctor.Options) []setup.Finding {
 	type destination struct{ urls, urlFile, exchange string }
 	sharing := map[destination][]int{} // indexes of entries
 	for i, e := range entries {
@@ -67,7 +68,7 @@ func (c *DoctorCommand) examineBrokers(ctx context.Context, entries []config.Ent
 		d := destination{strings.Join(b.AMQPURLs, ","), b.AMQPURLFile, b.Exchange}
 		sharing[d] = append(sharing[d], i)
 	}
-	findings := make([][]doctor.Finding, len(entries))
+	findings := make([][]setup.Finding, len(entries))
 	var checks errgroup.Group
 	checks.SetLimit(maxBrokerChecks)
 	for _, indexes := range sharing {
@@ -84,32 +85,32 @@ func (c *DoctorCommand) examineBrokers(ctx context.Context, entries []config.Ent
 }
 
 // printCondensedFindings prints a few examples for each check with failures or warnings, and the number of other findings.
-func printCondensedFindings(w io.Writer, findings []doctor.Finding) error {
-	var lines []doctor.Finding
+func printCondensedFindings(w io.Writer, findings []setup.Finding) error {
+	var lines []setup.Finding
 	passed := len(findings)
-	for _, level := range []doctor.Level{doctor.Failure, doctor.Warning} {
-		ofLevel := slices.DeleteFunc(slices.Clone(findings), func(f doctor.Finding) bool { return f.Level != level })
+	for _, level := range []setup.Level{setup.Failure, setup.Warning} {
+		ofLevel := slices.DeleteFunc(slices.Clone(findings), func(f setup.Finding) bool { return f.Level != level })
 		passed -= len(ofLevel)
-		for _, ofCheck := range groupFindings(ofLevel, func(f doctor.Finding) string { return f.Check }) {
-			groups := groupFindings(ofCheck, func(f doctor.Finding) string { return f.Text })
+		for _, ofCheck := range groupFindings(ofLevel, func(f setup.Finding) string { return f.Check }) {
+			groups := groupFindings(ofCheck, func(f setup.Finding) string { return f.Text })
 			for _, equal := range groups[:min(len(groups), maxExamples)] {
 				line := equal[0]
 				line.Text = formatNames(equal) + ": " + line.Text
 				lines = append(lines, line)
 			}
 			if len(groups) > maxExamples {
-				lines = append(lines, doctor.Finding{Check: ofCheck[0].Check, Level: level, Text: "also " + formatNames(slices.Concat(groups[maxExamples:]...))})
+				lines = append(lines, setup.Finding{Check: ofCheck[0].Check, Level: level, Text: "also " + formatNames(slices.Concat(groups[maxExamples:]...))})
 			}
 		}
 	}
-	lines = append(lines, doctor.Finding{
-		Level: doctor.OK, Check: fmt.Sprintf("%d checks", passed), Text: "to see all checks of an outbox: outbox-relay doctor --outbox NAME",
+	lines = append(lines, setup.Finding{
+		Level: setup.OK, Check: fmt.Sprintf("%d checks", passed), Text: "to see all checks of an outbox: outbox-relay doctor --outbox NAME",
 	})
 	return printFindings(w, lines)
 }
 
 // groupFindings returns the groups of findings with the same key, in the order of their first members.
-func groupFindings(findings []doctor.Finding, key func(doctor.Finding) string) (groups [][]doctor.Finding) {
+func groupFindings(findings []setup.Finding, key func(setup.Finding) string) (groups [][]setup.Finding) {
 	indexes := map[string]int{}
 	for _, f := range findings {
 		i, ok := indexes[key(f)]
@@ -123,9 +124,9 @@ func groupFindings(findings []doctor.Finding, key func(doctor.Finding) string) (
 }
 
 // formatNames returns the names of the findings' outboxes, such as "a, b, c and 197 more".
-func formatNames(findings []doctor.Finding) string {
+func formatNames(findings []setup.Finding) string {
 	var names []string
-	for _, group := range groupFindings(findings, func(f doctor.Finding) string { return f.Outbox }) {
+	for _, group := range groupFindings(findings, func(f setup.Finding) string { return f.Outbox }) {
 		names = append(names, group[0].Outbox)
 	}
 	if len(names) > maxExamples {

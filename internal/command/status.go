@@ -19,6 +19,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // StatusCommand prints the number of events in each status, and the connected relays.
@@ -71,7 +72,7 @@ func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
 // fullStatus is the status of an outbox with the problems of its database.
 type fullStatus struct {
 	*admin.Status
-	Problems []doctor.Finding `json:"problems"`
+	Problems []setup.Finding `json:"problems"`
 }
 
 // readFullStatus reads the status of the outbox in a schema. name is empty unless it is one of many.
@@ -87,7 +88,7 @@ func readFullStatus(ctx context.Context, conn *pgx.Conn, schema, name string) (*
 	return &fullStatus{st, nameFindings(problems, name)}, nil
 }
 
-func printProblems(w io.Writer, problems []doctor.Finding) error {
+func printProblems(w io.Writer, problems []setup.Finding) error {
 	if len(problems) == 0 {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
-	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 const (
@@ -72,7 +72,7 @@ func (o *outboxStatus) summarize() {
 	o.SetCounts(o.Status.Status)
 	for _, f := range o.Status.Problems {
 		state := admin.Warning
-		if f.Level == doctor.Failure {
+		if f.Level == setup.Failure {
 			state = admin.Failing
 		}
 		o.AddProblem(state, f.Check+": "+f.Text)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/publisher"
 )
 
@@ -22,7 +23,7 @@ func (c *checker) checkBroker(ctx context.Context) {
 	case result.ExchangeError != nil:
 		c.addError("exchange", result.ExchangeError, "")
 	case result.ExchangeMissing:
-		c.add("exchange", Warning, exchange+" does not exist yet", "the relay declares it when it starts; bind queues to it then")
+		c.add("exchange", setup.Warning, exchange+" does not exist yet", "the relay declares it when it starts; bind queues to it then")
 	case exchange == "":
 		c.addOK("exchange", "AMQP's default exchange")
 	default:

@@ -12,50 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
-
-// Level is the severity of a finding.
-type Level string
-
-// The levels of findings.
-const (
-	OK      Level = "ok"      // no problem
-	Warning Level = "warning" // a minor or a possible problem
-	Failure Level = "failure" // a problem that stops or delays events, or will soon
-)
-
-// Finding is the result of a check.
-type Finding struct {
-	Outbox string `json:"outbox,omitempty"` // set by the caller if there are many outboxes
-
-	Check  string `json:"check"` // the name of the check, such as "dead rows"
-	Level  Level  `json:"level"`
-	Text   string `json:"text"`         // what was found
-	Remedy string `json:"do,omitempty"` // what to do about the problem
-
-	StopsAllEvents      bool `json:"-"` // whether no event can be sent until the problem is solved
-	IsOutage            bool `json:"-"` // whether this is a temporary outage, which relays log anyway, because their statements fail
-	MattersOnlyToRelays bool `json:"-"` // whether the finding matters only if a relay uses the checked database role
-}
-
-// String returns the name of the check, the text and the remedy in one line.
-func (f *Finding) String() string {
-	text := f.Check + ": " + f.Text
-	if f.Remedy != "" {
-		text += "; to fix it: " + f.Remedy
-	}
-	return text
-}
-
-// warn turns f into a Warning.
-func (f *Finding) warn(text, remedy string) { f.Level, f.Text, f.Remedy = Warning, text, remedy }
-
-// fail turns f into a Failure that stops all events.
-func (f *Finding) fail(text, remedy string) {
-	f.Level, f.Text, f.Remedy, f.StopsAllEvents = Failure, text, remedy, true
-}
 
 // Options are the settings of the relay that the checks need.
 type Options struct {
@@ -76,7 +36,7 @@ type checker struct {
 	statements    *sql.DoctorStatements
 	conn          *pgx.Conn
 	pendingChecks []func(context.Context) // checks of the database that have not run yet; a check can append others
-	findings      []Finding
+	findings      []setup.Finding
 
 	timeout           time.Duration // timeout of each check
 	maxTransactionAge time.Duration // how long a transaction may be open before the doctor warns about it
@@ -88,16 +48,16 @@ type checker struct {
 }
 
 // add appends a finding to c.findings. If level is OK, remedy is ignored.
-func (c *checker) add(check string, level Level, text, remedy string) {
-	if level == OK {
+func (c *checker) add(check string, level setup.Level, text, remedy string) {
+	if level == setup.OK {
 		remedy = ""
 	}
-	c.findings = append(c.findings, Finding{Check: check, Level: level, Text: text, Remedy: remedy})
+	c.findings = append(c.findings, setup.Finding{Check: check, Level: level, Text: text, Remedy: remedy})
 }
 
 // addOK appends a finding that a check found no problem.
 func (c *checker) addOK(check, format string, args ...any) {
-	c.add(check, OK, fmt.Sprintf(format, args...), "")
+	c.add(check, setup.OK, fmt.Sprintf(format, args...), "")
 }
 
 // addError appends a Failure for a check that ended with err. If remedy is empty, addError chooses one that fits err, if there is one.
@@ -108,11 +68,11 @@ func (c *checker) addError(check string, err error, remedy string) {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && remedy == "" && pg.Code == "42501" { // insufficient_privilege
 		remedy = grantRemedy
 	}
-	c.add(check, Failure, err.Error(), remedy)
+	c.add(check, setup.Failure, err.Error(), remedy)
 }
 
 // Examine runs all checks, one after another, and returns their findings. After an error or a timeout, it continues with the next check.
-func Examine(ctx context.Context, opts Options) ([]Finding, error) {
+func Examine(ctx context.Context, opts Options) ([]setup.Finding, error) {
 	statements, err := sql.ForDoctor(opts.Schema)
 	if err != nil {
 		return nil, err

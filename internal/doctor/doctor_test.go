@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/publisher"
@@ -80,7 +81,7 @@ func (env *testEnv) exec(statements ...string) {
 	}
 }
 
-func (env *testEnv) examine() []Finding {
+func (env *testEnv) examine() []setup.Finding {
 	env.tb.Helper()
 	findings, err := Examine(env.tb.Context(), env.o)
 	if err != nil {
@@ -90,10 +91,10 @@ func (env *testEnv) examine() []Finding {
 }
 
 // want fails the test unless there is a finding of the check with the level, whose text contains text.
-func (env *testEnv) want(findings []Finding, check string, level Level, text string) {
+func (env *testEnv) want(findings []setup.Finding, check string, level setup.Level, text string) {
 	env.tb.Helper()
-	if !slices.ContainsFunc(findings, func(f Finding) bool {
-		return f.Check == check && f.Level == level && strings.Contains(f.Text, text) && (level != OK || f.Remedy == "")
+	if !slices.ContainsFunc(findings, func(f setup.Finding) bool {
+		return f.Check == check && f.Level == level && strings.Contains(f.Text, text) && (level != setup.OK || f.Remedy == "")
 	}) {
 		env.tb.Errorf("no %s of %s with %q in %+v", level, check, text, findings)
 	}
@@ -104,14 +105,14 @@ func TestHealthy(t *testing.T) {
 	env := newTestEnv(t)
 	findings := env.examine()
 	for _, f := range findings {
-		if f.Level != OK && f.Check != "relays" && f.Check != "exchange" && f.Check != "two-phase commit" {
+		if f.Level != setup.OK && f.Check != "relays" && f.Check != "exchange" && f.Check != "two-phase commit" {
 			t.Errorf("%+v", f)
 		}
 	}
-	env.want(findings, "relays", Warning, "none is connected")
-	env.want(findings, "exchange", Warning, "outbox does not exist yet")
-	env.want(findings, "two-phase commit", Warning, "PREPARE TRANSACTION fails") // the test servers allow prepared transactions
-	env.want(findings, "notifications", OK, "a test notification arrived")
+	env.want(findings, "relays", setup.Warning, "none is connected")
+	env.want(findings, "exchange", setup.Warning, "outbox does not exist yet")
+	env.want(findings, "two-phase commit", setup.Warning, "PREPARE TRANSACTION fails") // the test servers allow prepared transactions
+	env.want(findings, "notifications", setup.OK, "a test notification arrived")
 }
 
 // Citus sets max_prepared_transactions by itself. The test only pretends that it is loaded.
@@ -120,8 +121,8 @@ func TestNoWarningAboutCommitsOfCitus(t *testing.T) {
 	env := newTestEnv(t)
 	env.o.DatabaseConfig.RuntimeParams["citus.version"] = "13.2.0"
 	findings := env.examine()
-	env.want(findings, "PostgreSQL", OK, "version")
-	if slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == "two-phase commit" }) {
+	env.want(findings, "PostgreSQL", setup.OK, "version")
+	if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Check == "two-phase commit" }) {
 		t.Errorf("%+v", findings)
 	}
 }
@@ -154,8 +155,8 @@ func TestLeavesNoMessage(t *testing.T) {
 		t.Fatal(err)
 	}
 	findings := env.examine()
-	env.want(findings, "exchange", OK, "may be published to")
-	env.want(findings, "confirms", OK, "returned and confirmed")
+	env.want(findings, "exchange", setup.OK, "may be published to")
+	env.want(findings, "confirms", setup.OK, "returned and confirmed")
 	if _, ok, err := ch.Get(q.Name, true); ok || err != nil {
 		t.Errorf("a message: %t, %v", ok, err)
 	}
@@ -163,10 +164,10 @@ func TestLeavesNoMessage(t *testing.T) {
 	// A user who may write only to the configured exchange can relay events, but can't test the confirms.
 	stacktest.SetPermissions(t, list[0], "guest", "^outbox$")
 	findings = env.examine()
-	env.want(findings, "exchange", OK, "may be published to")
-	env.want(findings, "confirms", Failure, "403 ACCESS_REFUSED")
+	env.want(findings, "exchange", setup.OK, "may be published to")
+	env.want(findings, "confirms", setup.Failure, "403 ACCESS_REFUSED")
 	env.o.Broker.ExchangeType = "fanout"
-	env.want(env.examine(), "exchange", Failure, "is not a durable fanout exchange")
+	env.want(env.examine(), "exchange", setup.Failure, "is not a durable fanout exchange")
 }
 
 func TestDrift(t *testing.T) {
@@ -181,15 +182,15 @@ func TestDrift(t *testing.T) {
 		"update pg_index set indisvalid = false where indexrelid = 'outbox.events_new'::regclass",
 		"alter table outbox.events set (fillfactor = 100)")
 	findings := env.examine()
-	env.want(findings, triggerCheck, Failure, "disabled")
-	env.want(findings, "status trigger", Warning, "missing")
-	env.want(findings, "schedule trigger", Warning, "disabled")
-	env.want(findings, "functions", Failure, "notify_relays was altered")
-	env.want(findings, "indexes", Failure, "events_due is missing")
-	env.want(findings, "indexes", Failure, "events_new is invalid")
-	env.want(findings, "indexes", Warning, "mine depends on status, which every claim changes")
-	env.want(findings, "storage parameters", Warning, "fillfactor=80")
-	env.want(findings, "scan interval", Warning, "until notifications work again")
+	env.want(findings, setup.TriggerCheck, setup.Failure, "disabled")
+	env.want(findings, "status trigger", setup.Warning, "missing")
+	env.want(findings, "schedule trigger", setup.Warning, "disabled")
+	env.want(findings, "functions", setup.Failure, "notify_relays was altered")
+	env.want(findings, "indexes", setup.Failure, "events_due is missing")
+	env.want(findings, "indexes", setup.Failure, "events_new is invalid")
+	env.want(findings, "indexes", setup.Warning, "mine depends on status, which every claim changes")
+	env.want(findings, "storage parameters", setup.Warning, "fillfactor=80")
+	env.want(findings, "scan interval", setup.Warning, "until notifications work again")
 }
 
 // Each of the three ways in the remedy lets a transaction be prepared.
@@ -208,7 +209,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	if err := prepare(""); err == nil || !strings.Contains(err.Error(), "NOTIFY") {
 		t.Errorf("with notifications: %v", err)
 	}
-	isWarning := func(f Finding) bool { return f.Check == "two-phase commit" }
+	isWarning := func(f setup.Finding) bool { return f.Check == "two-phase commit" }
 	findings := env.examine()
 	remedy := findings[slices.IndexFunc(findings, isWarning)].Remedy
 	if err := prepare(regexp.MustCompile(`set local \S+ = off`).FindString(remedy)); err != nil {
@@ -220,7 +221,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
 		t.Error("the setting for a role does not help")
 	}
-	env.want(findings, triggerCheck, Warning, "has outbox_relay.notify=off")
+	env.want(findings, setup.TriggerCheck, setup.Warning, "has outbox_relay.notify=off")
 	env.exec(role + " reset all")
 
 	env.exec(regexp.MustCompile(`alter table .*`).FindString(remedy))
@@ -228,7 +229,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
 		t.Error("disabling the trigger does not help")
 	}
-	env.want(findings, triggerCheck, OK, "is disabled")
+	env.want(findings, setup.TriggerCheck, setup.OK, "is disabled")
 }
 
 func TestSessionThatKeepsAWakeUpLockIsNamed(t *testing.T) {
@@ -242,12 +243,12 @@ func TestSessionThatKeepsAWakeUpLockIsNamed(t *testing.T) {
 		if _, err := keeper.Exec(t.Context(), statement); err != nil {
 			t.Fatal(err)
 		}
-		env.want(env.examine(), "wake-up locks", Warning, fmt.Sprint("pid ", keeper.PgConn().PID()))
+		env.want(env.examine(), "wake-up locks", setup.Warning, fmt.Sprint("pid ", keeper.PgConn().PID()))
 		if _, err := keeper.Exec(t.Context(), "rollback; select pg_advisory_unlock_all()"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	env.want(env.examine(), "wake-up locks", OK, "")
+	env.want(env.examine(), "wake-up locks", setup.OK, "")
 }
 
 func TestDeadAndLateEvents(t *testing.T) {
@@ -259,12 +260,12 @@ func TestDeadAndLateEvents(t *testing.T) {
 		       ('a', '1', 'e', '{}', 'PENDING', 'relay', now() - interval '90 minutes', now() - interval '90 minutes', null, null),
 		       ('a', '1', 'e', '{}', 'PENDING', 'relay', 'infinity', now(), null, null)`)
 	findings := env.examine()
-	env.want(findings, "events never due", Warning, "1 PENDING with infinity")
-	env.want(findings, "DEAD events", Warning, "1")
-	env.want(findings, "oldest waiting event", Warning, "1h3")
+	env.want(findings, "events never due", setup.Warning, "1 PENDING with infinity")
+	env.want(findings, "DEAD events", setup.Warning, "1")
+	env.want(findings, "oldest waiting event", setup.Warning, "1h3")
 	env.exec(`update outbox.events set available_at = now() + interval '1 second', waits_for = 'destination', waits_on = 'x' where waits_for = 'relay'`)
-	env.want(env.examine(), "oldest waiting event", Warning, "1h3") // RabbitMQ has rejected this event again and again, because the queue is full
-	env.want(findings, "bindings", Warning, "1 of the events that are FAILED or DEAD were returned by RabbitMQ: no queue is bound to x")
+	env.want(env.examine(), "oldest waiting event", setup.Warning, "1h3") // RabbitMQ has rejected this event again and again, because the queue is full
+	env.want(findings, "bindings", setup.Warning, "1 of the events that are FAILED or DEAD were returned by RabbitMQ: no queue is bound to x")
 }
 
 // doctor shows the problems that a connected relay has reported, because people on call start with doctor.
@@ -274,7 +275,7 @@ func TestRefusedEvents(t *testing.T) {
 	env.exec("set application_name = '"+sql.ApplicationName("outbox", "host/1")+"'",
 		`insert into outbox.relays (instance, report) values ('host/1', '{"refused_events": 2, "refused": [
 			{"event_id": "01981f3e-0000-7000-8000-000000000042", "while": "claiming", "error": "no 13"}]}')`)
-	env.want(env.examine(), "refused events", Warning, "refuses 2 of relay host/1, such as 01981f3e-0000-7000-8000-000000000042, while claiming: no 13")
+	env.want(env.examine(), "refused events", setup.Warning, "refuses 2 of relay host/1, such as 01981f3e-0000-7000-8000-000000000042, while claiming: no 13")
 }
 
 func TestOldTransactions(t *testing.T) {
@@ -290,10 +291,10 @@ func TestOldTransactions(t *testing.T) {
 	}
 	c := &checker{opts: env.o, statements: statements, conn: env.conn, maxTransactionAge: maxTransactionAge}
 	c.checkVacuum(t.Context())
-	env.want(c.findings, "oldest transaction", OK, "nothing")
+	env.want(c.findings, "oldest transaction", setup.OK, "nothing")
 	c.maxTransactionAge = time.Nanosecond
 	c.checkVacuum(t.Context())
-	env.want(c.findings, "oldest transaction", Warning,
+	env.want(c.findings, "oldest transaction", setup.Warning,
 		"keeps vacuum from removing deleted rows: idle in transaction: begin; create table held ()")
 }
 
@@ -306,9 +307,9 @@ func TestChecksThatTimeOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.exec("begin", "lock table outbox.events")
-	isAnswered := func(f Finding) bool { return f.Check == "relays" && f.Level == Warning }
-	isUnexplained := func(f Finding) bool {
-		return f.Level == Failure && !strings.Contains(f.Remedy, "a session holds a lock")
+	isAnswered := func(f setup.Finding) bool { return f.Check == "relays" && f.Level == setup.Warning }
+	isUnexplained := func(f setup.Finding) bool {
+		return f.Level == setup.Failure && !strings.Contains(f.Remedy, "a session holds a lock")
 	}
 	c := &checker{opts: env.o, statements: statements, timeout: time.Second, maxTransactionAge: maxTransactionAge}
 	c.checkDatabase(t.Context())
@@ -318,14 +319,14 @@ func TestChecksThatTimeOut(t *testing.T) {
 		c.checkDatabase(t.Context())
 	}
 	for _, check := range []string{"events", "bindings"} {
-		env.want(c.findings, check, Failure, "deadline exceeded")
+		env.want(c.findings, check, setup.Failure, "deadline exceeded")
 	}
 	for _, f := range c.findings {
 		if isUnexplained(f) {
 			t.Errorf("%+v", f)
 		}
 	}
-	env.want(c.findings, "relays", Warning, "none is connected")
+	env.want(c.findings, "relays", setup.Warning, "none is connected")
 }
 
 // With a newer schema, differences to this version must not be reported as problems.
@@ -335,9 +336,9 @@ func TestNewerSchema(t *testing.T) {
 	env.exec("create or replace view outbox.schema_version as select 99 as version, 1 as oldest_relay", "drop trigger events_notify on outbox.events",
 		"drop function outbox.notify_relays", "drop index outbox.events_due", "alter table outbox.events set (fillfactor = 50)")
 	findings := env.examine()
-	env.want(findings, "schema", Warning, "version 99 is newer than this program's")
+	env.want(findings, "schema", setup.Warning, "version 99 is newer than this program's")
 	for _, f := range findings {
-		if f.Level == Failure || f.Check == "storage parameters" {
+		if f.Level == setup.Failure || f.Check == "storage parameters" {
 			t.Errorf("%+v", f)
 		}
 	}
@@ -359,8 +360,8 @@ func TestPoolerSwallowsNotifications(t *testing.T) {
 	env.o.ListenConfig = env.config(pooler.URL)
 	env.o.DatabaseConfig = env.config(pooler.URL)
 	findings := env.examine()
-	env.want(findings, "notifications", Warning, "this is how a pooler in transaction mode behaves")
-	env.want(findings, "schema", OK, "version")
+	env.want(findings, "notifications", setup.Warning, "this is how a pooler in transaction mode behaves")
+	env.want(findings, "schema", setup.OK, "version")
 }
 
 func TestServersDown(t *testing.T) {
@@ -369,13 +370,13 @@ func TestServersDown(t *testing.T) {
 	env.o.DatabaseConfig = env.config("postgres://me:s3cr3t@127.0.0.1:1/shop")
 	env.o.Broker.URLs = urls("amqp://me:s3cr3t@127.0.0.1:1/")
 	findings := env.examine()
-	env.want(findings, "PostgreSQL", Failure, "127.0.0.1")
-	env.want(findings, "RabbitMQ", Failure, "127.0.0.1:1")
+	env.want(findings, "PostgreSQL", setup.Failure, "127.0.0.1")
+	env.want(findings, "RabbitMQ", setup.Failure, "127.0.0.1:1")
 	for _, f := range findings {
 		if strings.Contains(f.Text+f.Remedy, "s3cr3t") {
 			t.Errorf("a password: %+v", f)
 		}
 	}
 	env.o.DatabaseConfig, env.o.Schema = env.config(env.url), "none"
-	env.want(env.examine(), "schema", Failure, "run `outbox-relay migrate`")
+	env.want(env.examine(), "schema", setup.Failure, "run `outbox-relay migrate`")
 }

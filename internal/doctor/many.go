@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -19,7 +20,7 @@ type NotificationTest struct {
 
 // ExamineOutbox runs the checks of PostgreSQL for one of many outboxes, on the caller's connection. Unlike [Examine] it stops if the outbox
 // is locked or the connection is lost, as after a timeout, so that other outboxes do not have to wait.
-func ExamineOutbox(ctx context.Context, conn *pgx.Conn, opts Options, notifications *NotificationTest) ([]Finding, error) {
+func ExamineOutbox(ctx context.Context, conn *pgx.Conn, opts Options, notifications *NotificationTest) ([]setup.Finding, error) {
 	statements, err := sql.ForDoctor(opts.Schema)
 	if err != nil {
 		return nil, err
@@ -50,7 +51,7 @@ func (c *checker) checkLocks(ctx context.Context) {
 }
 
 // ExamineBroker runs only the checks of RabbitMQ.
-func ExamineBroker(ctx context.Context, opts Options) []Finding {
+func ExamineBroker(ctx context.Context, opts Options) []setup.Finding {
 	c := &checker{opts: opts}
 	c.checkBroker(ctx)
 	return c.findings

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // notificationTimeout is how long checkNotifications waits for its test notification. The relay's listener has the same timeout.
@@ -42,7 +43,7 @@ func (c *checker) checkNotifications(ctx context.Context) {
 	waitCtx, cancel := context.WithTimeout(ctx, notificationTimeout)
 	defer cancel()
 	if _, err := listener.WaitForNotification(waitCtx); err != nil {
-		c.add(check, Warning, fmt.Sprintf("LISTEN was accepted, but a notification did not arrive within %s: this is how a pooler in "+
+		c.add(check, setup.Warning, fmt.Sprintf("LISTEN was accepted, but a notification did not arrive within %s: this is how a pooler in "+
 			"transaction mode behaves", notificationTimeout),
 			"set --listen-url to a direct connection; until then events wait for the next scan")
 		return

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -69,7 +70,7 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 			allowed = append(allowed, entry.commands)
 		case hasTypical:
 			healthy = false
-			c.add(check, Failure, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
+			c.add(check, setup.Failure, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
 		}
 	}
 	canSelect := slices.ContainsFunc(found, func(p privilege) bool { return p.Granted && p.Name == "select on table events" })
@@ -80,7 +81,7 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 	case len(allowed) > 0:
 		c.addOK(check, "role %s may %s", user, strings.Join(allowed, ", "))
 	case healthy:
-		c.add(check, Failure, fmt.Sprintf("role %s has no privileges for the outbox", user), grantRemedy)
+		c.add(check, setup.Failure, fmt.Sprintf("role %s has no privileges for the outbox", user), grantRemedy)
 	}
 }
 

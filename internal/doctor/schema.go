@@ -10,11 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
-
-// restoreRemedy is the remedy for a function, trigger or index that is missing or was altered.
-const restoreRemedy = "create it again as in the migrations, which `outbox-relay migrate --print` prints"
 
 // checkSchema checks the version of the schema. Then it adds the checks that are possible with this version to c.pendingChecks.
 func (c *checker) checkSchema(ctx context.Context) {
@@ -34,7 +32,7 @@ func (c *checker) checkSchema(ctx context.Context) {
 		return
 	}
 	if c.schemaIsNewer = version > sql.Version(); c.schemaIsNewer {
-		c.add(check, Warning, fmt.Sprintf("version %d is newer than this program's %d", version, sql.Version()),
+		c.add(check, setup.Warning, fmt.Sprintf("version %d is newer than this program's %d", version, sql.Version()),
 			"upgrade this program too, once the rolling upgrade is over")
 	} else {
 		c.addOK(check, "%q has version %d", c.opts.Schema, version)
@@ -71,7 +69,7 @@ func (c *checker) checkFunctions(ctx context.Context) {
 		}
 	}
 	if len(wrong) > 0 {
-		c.add(check, Failure, strings.Join(wrong, ", "), restoreRemedy)
+		c.add(check, setup.Failure, strings.Join(wrong, ", "), setup.RestoreRemedy)
 		return
 	}
 	c.addOK(check, "all %d are as the migrations created them", len(expected.Functions))
@@ -98,11 +96,11 @@ func (c *checker) checkTrigger(ctx context.Context, check, name, timing, functio
 	case err != nil:
 		c.addError(check, err, "")
 	case len(found) == 0:
-		c.add(check, Warning, "trigger "+name+" is missing", restoreRemedy)
+		c.add(check, setup.Warning, "trigger "+name+" is missing", setup.RestoreRemedy)
 	case !found[0].Enabled:
-		c.add(check, Warning, "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", c.eventsTable(), name))
+		c.add(check, setup.Warning, "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", c.eventsTable(), name))
 	case !strings.Contains(found[0].Definition, timing) || !strings.Contains(found[0].Definition, function):
-		c.add(check, Warning, "trigger "+name+" was altered: "+found[0].Definition, restoreRemedy)
+		c.add(check, setup.Warning, "trigger "+name+" was altered: "+found[0].Definition, setup.RestoreRemedy)
 	default:
 		c.addOK(check, "trigger %s exists and is enabled", name)
 	}
@@ -129,7 +127,7 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		return
 	}
 	healthy := true
-	addProblem := func(level Level, text, remedy string) {
+	addProblem := func(level setup.Level, text, remedy string) {
 		healthy = false
 		c.add(check, level, text, remedy)
 	}
@@ -137,17 +135,17 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		at := slices.IndexFunc(found, func(i index) bool { return i.Name == name })
 		switch {
 		case at < 0:
-			addProblem(Failure, name+" is missing: claims read the whole table", restoreRemedy)
+			addProblem(setup.Failure, name+" is missing: claims read the whole table", setup.RestoreRemedy)
 		case !found[at].Valid:
-			addProblem(Failure, name+" is invalid, because CREATE INDEX CONCURRENTLY or REINDEX failed",
+			addProblem(setup.Failure, name+" is invalid, because CREATE INDEX CONCURRENTLY or REINDEX failed",
 				"reindex index concurrently "+pgx.Identifier{c.opts.Schema, name}.Sanitize())
 		case found[at].Definition != expected.Indexes[name]:
-			addProblem(Failure, fmt.Sprintf("%s is %s, not %s", name, found[at].Definition, expected.Indexes[name]), restoreRemedy)
+			addProblem(setup.Failure, fmt.Sprintf("%s is %s, not %s", name, found[at].Definition, expected.Indexes[name]), setup.RestoreRemedy)
 		}
 	}
 	for _, i := range found {
 		if len(i.ClaimColumns) > 0 {
-			addProblem(Warning, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost "+
+			addProblem(setup.Warning, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost "+
 				"twice as much", i.Name, strings.Join(i.ClaimColumns, ", ")),
 				"unless it enforces a constraint, drop the index; outbox-relay list finds events by their status without it")
 		}

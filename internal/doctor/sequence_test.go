@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 func TestSequenceThatWentBack(t *testing.T) {
@@ -23,7 +25,7 @@ func TestSequenceThatWentBack(t *testing.T) {
 		"'PENDING', 'relay', null, null", "'FAILED', 'time', null, null", "'PENDING', 'key', null, null", "'DEAD', 'operator', null, null", published,
 	} {
 		var check SequenceCheck
-		run := func(want Level, maxRows int) Finding {
+		run := func(want setup.Level, maxRows int) setup.Finding {
 			t.Helper()
 			env.exec("begin") // the statistics are those of the transaction
 			defer env.exec("commit")
@@ -35,11 +37,11 @@ func TestSequenceThatWentBack(t *testing.T) {
 			return f
 		}
 		env.exec("truncate outbox.events", fmt.Sprintf(insert, state, 3000), "analyze outbox.events")
-		run(OK, 600)
-		run(OK, 5) // only the planner reads rows
+		run(setup.OK, 600)
+		run(setup.OK, 5) // only the planner reads rows
 		env.exec("alter sequence outbox.events_sequence_seq restart", fmt.Sprintf(insert, published, 200))
-		_, cure, _ := strings.Cut(run(Failure, 600).Remedy, ": ")
+		_, cure, _ := strings.Cut(run(setup.Failure, 600).Remedy, ": ")
 		env.exec(cure)
-		run(OK, 600)
+		run(setup.OK, 600)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 const (
@@ -40,25 +41,25 @@ func (c *checker) checkServer(ctx context.Context) {
 	server := rows[0]
 	switch {
 	case server.VersionNumber < minPostgresVersion:
-		c.add(check, Failure, "version "+server.Version, "the schema needs PostgreSQL 14 or newer")
+		c.add(check, setup.Failure, "version "+server.Version, "the schema needs PostgreSQL 14 or newer")
 	case server.IsStandby:
-		c.add(check, Failure, "this server is a standby, which is read-only", "set --database-url to the primary "+
+		c.add(check, setup.Failure, "this server is a standby, which is read-only", "set --database-url to the primary "+
 			"(several hosts and target_session_attrs=read-write)")
 	default:
 		c.addOK(check, "version %s, answers in %s", server.Version, roundTrip.Round(10*time.Microsecond))
 	}
 	if skew := server.Now.Sub(queriedAt.Add(roundTrip / 2)).Abs(); skew > maxClockSkew {
-		c.add("clock", Warning, fmt.Sprintf("the clocks of this host and the database differ by %s", skew.Round(time.Second)),
+		c.add("clock", setup.Warning, fmt.Sprintf("the clocks of this host and the database differ by %s", skew.Round(time.Second)),
 			"synchronize the clocks with NTP; otherwise only logs are hard to compare")
 	} else {
 		c.addOK("clock", "the clocks of this host and the database differ by %s", skew.Round(time.Millisecond))
 	}
 	if !server.Autovacuum {
-		c.add("autovacuum", Failure, "is off", "turn it on, because without it the outbox grows for ever")
+		c.add("autovacuum", setup.Failure, "is off", "turn it on, because without it the outbox grows for ever")
 	}
 	// Citus raises the limit for its own transactions on other nodes. The transaction that inserts into a local outbox is not prepared.
 	if server.MaxPrepared > 0 && !server.HasCitus && !server.IsNotifyOff {
-		c.add("two-phase commit", Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails if the transaction "+
+		c.add("two-phase commit", setup.Warning, fmt.Sprintf("max_prepared_transactions is %d, but PREPARE TRANSACTION fails if the transaction "+
 			"notifies a relay", server.MaxPrepared), "if a service prepares transactions that insert events, switch its notifications off, so that "+
 			"they wait for the scan. In these transactions: set local outbox_relay.notify = off; or as a superuser: alter role ROLE set outbox_relay.notify = off; "+
 			"or for all services: alter table "+c.eventsTable()+" disable trigger events_notify")

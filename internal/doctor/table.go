@@ -11,6 +11,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -47,9 +48,9 @@ func (c *checker) checkTable(ctx context.Context) {
 	if table.LastAutovacuum != nil {
 		when = "last autovacuum " + table.LastAutovacuum.UTC().Format(time.RFC3339)
 	}
-	level := OK
+	level := setup.OK
 	if table.DeadRows > maxDeadRows && table.DeadRows > table.LiveRows {
-		level = Warning
+		level = setup.Warning
 	}
 	c.add("dead rows", level, fmt.Sprintf("%d dead, %d live; %s", table.DeadRows, table.LiveRows, when),
 		"autovacuum is too slow, or is held back by a transaction (see below); clean up once with: vacuum "+c.eventsTable())
@@ -63,19 +64,19 @@ func (c *checker) checkEvents(ctx context.Context) {
 		return
 	}
 	if dead := status.Events[event.Dead]; dead > 0 {
-		c.add("DEAD events", Warning, fmt.Sprint(dead), "outbox-relay list --status DEAD")
+		c.add("DEAD events", setup.Warning, fmt.Sprint(dead), "outbox-relay list --status DEAD")
 	} else {
 		c.addOK("DEAD events", "none")
 	}
 	for _, pause := range status.Pauses {
-		c.add("pause", Warning, pause.Describe(), pause.ResumeCommand())
+		c.add("pause", setup.Warning, pause.Describe(), pause.ResumeCommand())
 	}
 	if status.NeverDue > 0 {
-		c.add("events never due", Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",
+		c.add("events never due", setup.Warning, fmt.Sprint(status.NeverDue)+" PENDING with infinity as available_at: no relay sends them",
 			"outbox-relay redeliver ID --reason WHY sends one; a producer may also keep them on purpose, to cancel or send them later")
 	}
 	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > admin.MaxLateness {
-		c.add("oldest waiting event", Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
+		c.add("oldest waiting event", setup.Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
 			"outbox-relay list --status PENDING --oldest-first; outbox-relay show ID or the relay's log says why it waits")
 	} else {
 		c.addOK("oldest waiting event", "none is late by more than %s", admin.MaxLateness)
@@ -98,7 +99,7 @@ func (c *checker) checkStorageParameters(t *tableState) {
 	}
 	if len(altered) > 0 {
 		list := strings.Join(altered, ", ")
-		c.add(check, Warning, "not as the migrations set them: "+list,
+		c.add(check, setup.Warning, "not as the migrations set them: "+list,
 			fmt.Sprintf("unless this is on purpose: alter table %s set (%s)", c.eventsTable(), list))
 		return
 	}
@@ -146,7 +147,7 @@ func (c *checker) checkVacuum(ctx context.Context) {
 		if b.Kind == "session" {
 			name = "pid " + b.Name
 		}
-		c.add(check, Warning, fmt.Sprintf("%s (%s)%s keeps vacuum from removing deleted rows: %s", name, b.RoleOrState, age, b.Activity), remedy)
+		c.add(check, setup.Warning, fmt.Sprintf("%s (%s)%s keeps vacuum from removing deleted rows: %s", name, b.RoleOrState, age, b.Activity), remedy)
 	}
 	if healthy {
 		c.addOK(check, "nothing has held back vacuum for longer than %s", c.maxTransactionAge)
@@ -168,18 +169,17 @@ func (c *checker) checkRelays(ctx context.Context) {
 			c.scanAdvice = append(c.scanAdvice, r.Name+": "+r.Report.Advice)
 			if len(r.Report.Refusals) > 0 {
 				e := r.Report.Refusals[0]
-				c.add("refused events", Warning, fmt.Sprintf("the database refuses %d of relay %s, such as %s, while %s: %s",
+				c.add("refused events", setup.Warning, fmt.Sprintf("the database refuses %d of relay %s, such as %s, while %s: %s",
 					r.Report.RefusedCount, r.Name, e.ID, e.Operation, e.Error), "fix the cause; the relay tries again at least once a minute")
 			}
 		}
 	}
 	if len(names) == 0 {
-		c.add(check, Warning, "none is connected", "start one: outbox-relay run")
+		c.add(check, setup.Warning, "none is connected", "start one: outbox-relay run")
 		return
 	}
 	c.addOK(check, "%d connected: %s", len(names), strings.Join(names, ", "))
 	if len(names) > 1 {
-		c.findings = append(c.findings, CheckRouting(relays))
 	}
 }
 
@@ -206,7 +206,7 @@ func (c *checker) checkReturnedEvents(ctx context.Context) {
 		if e := list.Events[0].LastError; e != nil {
 			reason = *e
 		}
-		c.add(check, Warning, fmt.Sprintf("%s of the events that are FAILED or DEAD were returned by RabbitMQ: %s", count, reason),
+		c.add(check, setup.Warning, fmt.Sprintf("%s of the events that are FAILED or DEAD were returned by RabbitMQ: %s", count, reason),
 			"create the queue that the error names, or bind one to the exchange; then the relay sends the FAILED events by itself; for the DEAD ones: "+
 				"outbox-relay redeliver --status DEAD --outcome returned --reason WHY")
 	default:
@@ -230,7 +230,7 @@ func (c *checker) checkScanInterval(context.Context) {
 	case c.opts.ListenConfig == nil:
 		c.addOK(check, "%s. Events can be late by this interval, because the relay does not listen (--wake=none)", cost)
 	default:
-		c.add(check, Warning, cost+". Events can be late by this interval until notifications work again", "see above: notify trigger, notifications")
+		c.add(check, setup.Warning, cost+". Events can be late by this interval until notifications work again", "see above: notify trigger, notifications")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -17,7 +18,7 @@ func (c *checker) checkExposures(ctx context.Context) {
 		c.addError(check, err, "")
 	case len(exposures) > 0:
 		e := sql.JoinExposures(exposures)
-		c.add(check, Warning, e.Text, e.Remedy)
+		c.add(check, setup.Warning, e.Text, e.Remedy)
 	default:
 		c.addOK(check, "none may put code into the outbox")
 	}
@@ -33,7 +34,7 @@ func (c *checker) checkSchemaCreators(ctx context.Context) {
 		c.addError(check, err, "")
 	case len(found) > 0:
 		e := sql.JoinExposures(found)
-		c.add(check, Warning, e.Text+", and so could replace this one if you drop or rename it while a relay runs",
+		c.add(check, setup.Warning, e.Text+", and so could replace this one if you drop or rename it while a relay runs",
 			"stop the relays before you do that, or: "+e.Remedy)
 	default:
 		c.addOK(check, "only trusted roles may create schemas")

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // maxCommitDuration is the time after which a session counts as keeping a lock that writers need only for their commits.
@@ -33,10 +35,10 @@ func (c *checker) checkWakeUpLocks(ctx context.Context) {
 	case err != nil:
 		c.addError(check, err, "")
 	case i >= 0 && after[i].PID == 0:
-		c.add(check, Warning, "a prepared transaction has inserted events without switching notifications off; others like it will fail",
+		c.add(check, setup.Warning, "a prepared transaction has inserted events without switching notifications off; others like it will fail",
 			"in such transactions: set local outbox_relay.notify = off")
 	case i >= 0:
-		c.add(check, Warning, fmt.Sprintf("pid %d (%s) keeps an advisory lock that is meant only for a commit: events may wait for the scan, or "+
+		c.add(check, setup.Warning, fmt.Sprintf("pid %d (%s) keeps an advisory lock that is meant only for a commit: events may wait for the scan, or "+
 			"commits for each other", after[i].PID, after[i].Who),
 			fmt.Sprintf("have its client end the transaction, which may have run SET CONSTRAINTS ALL IMMEDIATE; or, if its work may be lost: "+
 				"select pg_terminate_backend(%d)", after[i].PID))

@@ -12,6 +12,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // Problem is a problem that the overview shows, with advice for the operator.
@@ -74,7 +75,7 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	status, err := s.readStatus(ctx)
-	var findings []doctor.Finding
+	var findings []setup.Finding
 	if err == nil {
 		findings, err = doctor.FindProblems(ctx, s.opts.DB, s.opts.Schema, status.Relays)
 	}
@@ -124,12 +125,12 @@ func (s *server) readStatus(ctx context.Context) (*admin.Status, error) {
 }
 
 // setupProblems converts findings about the set-up of the database to problems. It omits problems that known already contains.
-func setupProblems(findings []doctor.Finding, known []Problem) (problems []Problem) {
+func setupProblems(findings []setup.Finding, known []Problem) (problems []Problem) {
 	for _, f := range findings {
 		if slices.ContainsFunc(known, func(p Problem) bool { return strings.Contains(p.Text+p.Remedy, f.Text) }) {
 			continue
 		}
-		problem := Problem{Text: "Database: " + f.Check + ": " + f.Text, IsSevere: f.Level == doctor.Failure}
+		problem := Problem{Text: "Database: " + f.Check + ": " + f.Text, IsSevere: f.Level == setup.Failure}
 		if f.Remedy != "" {
 			problem.Remedy = "To fix it: " + f.Remedy
 		}

@@ -1,4 +1,5 @@
-package doctor
+// Package setup checks whether the set-up of a database allows relays to work. Relays and the commands for operators share these checks.
+package setup
 
 import (
 	"context"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -19,9 +19,13 @@ const (
 	// stop listening for notifications.
 	QueueCheck = "notification queue"
 
-	triggerCheck = "notify trigger"
+	// TriggerCheck is the value of Finding.Check for the check of the trigger that notifies relays.
+	TriggerCheck = "notify trigger"
 
-	// If more than this part of PostgreSQL's notification queue is used, CheckSetup returns a Warning or a Failure. All databases of a server
+	// RestoreRemedy is the remedy for a function, trigger or index that is missing or was altered.
+	RestoreRemedy = "create it again as in the migrations, which `outbox-relay migrate --print` prints"
+
+	// If more than this part of PostgreSQL's notification queue is used, Check returns a Warning or a Failure. All databases of a server
 	// share one queue. It fills up only if a session that LISTENs does not read notifications.
 	queueWarningUsage = 0.1
 	queueFailureUsage = 0.25 // above this, the trigger stops notifying relays, so that the queue can't fill up and make commits fail
@@ -29,22 +33,6 @@ const (
 	// maxRelayConnections is the maximum number of database connections that one relay opens, including those of its HTTP API.
 	maxRelayConnections = 11
 )
-
-// checkSetup calls CheckSetup for the database roles of the connected relays, or for the current role if no relay is connected.
-func (c *checker) checkSetup(ctx context.Context) {
-	relays, _ := admin.ConnectedRelays(ctx, c.conn, c.opts.Schema) // checkRelays reports the error
-	findings, err := CheckSetup(ctx, c.conn, c.opts.Schema, c.opts.ListenConfig != nil && !c.schemaIsNewer, admin.Roles(relays)...)
-	if err != nil {
-		c.addError("set-up", err, "")
-		return
-	}
-	for _, f := range findings {
-		if len(relays) > 0 || !f.MattersOnlyToRelays {
-			c.findings = append(c.findings, f)
-		}
-		c.notificationsWork = c.notificationsWork && (f.Check != triggerCheck || f.Level == OK)
-	}
-}
 
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
@@ -69,15 +57,15 @@ type setupRow struct {
 	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
 
-// grants parses the grants only once, because a relay checks the set-up of each outbox every few seconds.
+// grants parses the grants only once, because a relay may check the set-up of many outboxes.
 var grants = sync.OnceValue(sql.Grants)
 
-// CheckSetup checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
-// relays, the sequence, and the notification queue. It executes one cheap statement, so that relays can repeat the check every few seconds.
+// Check checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
+// relays, the sequence, and the notification queue. It executes one cheap statement.
 //
-// roles are the database roles of relays. If roles is empty, CheckSetup checks the current role. relaysListen says whether relays listen
+// roles are the database roles of relays. If roles is empty, Check checks the current role. relaysListen says whether relays listen
 // for notifications. If the schema contains no outbox, there are no findings.
-func CheckSetup(ctx context.Context, db sql.Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
+func Check(ctx context.Context, db sql.Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
 	var privileges, kinds, objects []string
 	for _, g := range grants() {
 		if g.Role == "outbox_relay" {
@@ -108,10 +96,10 @@ func CheckSetup(ctx context.Context, db sql.Database, schema string, relaysListe
 	return findings, nil
 }
 
-// Explain looks for the cause of err, an error of the database. If CheckSetup finds a problem that stops all events, Explain returns an
+// Explain looks for the cause of err, an error of the database. If Check finds a problem that stops all events, Explain returns an
 // error that describes this problem. Otherwise, it returns err.
 func Explain(ctx context.Context, db sql.Database, schema string, err error) error {
-	findings, setupErr := CheckSetup(ctx, db, schema, true)
+	findings, setupErr := Check(ctx, db, schema, true)
 	if i := slices.IndexFunc(findings, func(f Finding) bool { return f.StopsAllEvents }); setupErr == nil && i >= 0 {
 		return errors.New(findings[i].String())
 	}
@@ -153,18 +141,18 @@ func (s *setupRow) checkSequence(schema string) Finding {
 // checkTrigger checks the trigger that notifies relays of new events.
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	const name = "events_notify"
-	f := Finding{Check: triggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
+	f := Finding{Check: TriggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
 	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "notify_relays()"} // of s.TriggerDefinition
 	switch {
 	case s.TriggerEnabled == nil:
-		f.Text, f.Remedy = "trigger "+name+" is missing", restoreRemedy
+		f.Text, f.Remedy = "trigger "+name+" is missing", RestoreRemedy
 	case !*s.TriggerEnabled:
 		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("unless services use two-phase commit: alter table %s enable trigger %s",
 			qualified(schema, "events"), name)
 	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(*s.TriggerDefinition, part) }):
-		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.TriggerDefinition, restoreRemedy
+		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.TriggerDefinition, RestoreRemedy
 	case !s.HasCounter:
-		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", restoreRemedy
+		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", RestoreRemedy
 	case s.TriggerOffFor != nil && relaysListen:
 		f.warn(*s.TriggerOffFor+": events that are inserted with this setting wait for the scan",
 			"unless it is on purpose, as for two-phase commit or replication, reset it: alter role ... reset SETTING, or alter database")
