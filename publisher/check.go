@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/event"
 )
 
 // CheckResult is the result of Check.
@@ -76,9 +78,10 @@ func (s *session) checkWritePermission(exchange string) error {
 	return err
 }
 
-// withNewChannel opens a channel on the session's connection, calls request with the channel, and closes it. The session's own channel
+// withNewChannel opens a channel on the session's connection, calls request with the channel, and closes it. The main channel
 // stays open if RabbitMQ denies the request.
 func (s *session) withNewChannel(request func(*amqp.Channel) error) error {
+	defer s.limitRequest().Stop()
 	ch, err := s.conn.Channel()
 	if err != nil {
 		return err
@@ -92,12 +95,13 @@ func (s *session) withNewChannel(request func(*amqp.Channel) error) error {
 // returns the message.
 func measureConfirm(ctx context.Context, s *session) (time.Duration, error) {
 	id := uuid.New()
+	m := &message{event: event.Event{ID: id}, dest: destination{routingKey: "outbox-relay doctor " + id.String()}}
 	began := time.Now()
-	confirm, err := s.ch.PublishWithDeferredConfirm("", "outbox-relay doctor "+id.String(), true, false,
-		amqp.Publishing{MessageId: id.String()})
+	err := s.publish(nil, m, amqp.Publishing{MessageId: id.String()})
 	if err != nil {
 		return 0, errors.New(errorText(err))
 	}
+	confirm := m.confirm.Load()
 	select {
 	case <-confirm.Done():
 	case <-s.lost:
@@ -107,12 +111,11 @@ func measureConfirm(ctx context.Context, s *session) (time.Duration, error) {
 	}
 	took := time.Since(began)
 	switch {
-	case !confirm.Acked() && s.ch.IsClosed(): // the AMQP client reports a nack for each message without an answer
-		<-s.lost
-		return 0, errors.New(errorText(s.lossCause))
+	case !confirm.Acked() && m.channel.IsClosed(): // the AMQP client reports a nack for each message without an answer
+		return 0, errors.New(errorText(s.awaitCloseCause(m.channel)))
 	case !confirm.Acked():
 		return 0, errors.New("RabbitMQ rejected the message (basic.nack)")
-	case !s.takeReturn(id):
+	case !s.isReturned(m):
 		return 0, errors.New("a message without a queue was confirmed but not returned, so events without a queue would be lost")
 	}
 	return took, nil

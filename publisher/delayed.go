@@ -17,15 +17,10 @@ const (
 	maxDelay    = math.MaxUint32 // in milliseconds
 )
 
-// acceptDelayedMessages changes the outcomes of delayed messages from Returned to Acked, because RabbitMQ returns these messages although
-// it delivers them later. Delayed messages have a header x-delay, and go to one of Options.DelayedExchanges.
-func (p *Publisher) acceptDelayedMessages(b *batch) {
-	for i := range b.outcomes {
-		e, o := &b.events[i], &b.outcomes[i]
-		if o.Verdict == event.Returned && hasDelay(e) && slices.Contains(p.opts.DelayedExchanges, b.builder.destinationOf(e).exchange) {
-			*o = event.Outcome{Verdict: event.Acked}
-		}
-	}
+// isDelayed reports whether a message has a header x-delay, and goes to one of Options.DelayedExchanges. RabbitMQ returns such a message
+// although it delivers it later.
+func (o *Options) isDelayed(m *message) bool {
+	return slices.Contains(o.DelayedExchanges, m.dest.exchange) && hasDelay(&m.event)
 }
 
 // hasDelay reports whether an event has a header x-delay with which the plugin delays messages: a number, or a string that contains one,

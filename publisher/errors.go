@@ -13,6 +13,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
+var (
+	errStopping       = errors.New("the relay is stopping")
+	errConfirmTimeout = errors.New("RabbitMQ gave no confirm in time (--confirm-timeout)")
+	errExchangeDenied = errors.New("RabbitMQ denies the configured exchange")
+)
+
 // explainedError adds an explanation for the user to an error: what the error means, and how to solve the problem.
 type explainedError struct {
 	explanation string
@@ -99,16 +105,10 @@ func (o *Options) explainExchangeError(err error, vhost string) error {
 }
 
 // isCausedByEvent reports whether RabbitMQ closed a channel or a connection because of a message that was published on it.
+// CONNECTION_FORCED means a shutdown or an operator's command, and NOT_ALLOWED means a limit on channels.
 func isCausedByEvent(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Server && e.Code != amqp.ConnectionForced
-}
-
-// isConnectionLimit reports whether RabbitMQ denied a second connection with NOT_ALLOWED. Because the first connection was allowed, the
-// probable cause is a connection limit.
-func isConnectionLimit(err error) bool {
-	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Code == amqp.NotAllowed
+	return ok && e.Server && e.Code != amqp.ConnectionForced && e.Code != amqp.NotAllowed
 }
 
 // isOnlyChannelClosed reports whether RabbitMQ closed only the channel, and not the connection, because of a message. If so, RabbitMQ
@@ -152,4 +152,27 @@ func deniedOutcome(e *event.Event, dest destination, vhost string, cause error) 
 		}
 	}
 	return event.Outcome{Verdict: verdict, Code: amqpErr.Code, Reason: fmt.Sprintf("%s%s in vhost %q (%s)", why, where, vhost, errorText(cause))}
+}
+
+// answerOutcome returns the outcome of an event that RabbitMQ has answered with an ack or a nack.
+func answerOutcome(dest destination, isAcked, isReturned bool) event.Outcome {
+	switch {
+	case !isAcked:
+		return event.Outcome{Verdict: event.Nacked, Reason: fmt.Sprintf("RabbitMQ did not accept it (basic.nack): a queue bound to %s is full, "+
+			"has no leader, or has failed; no attempt is spent, and it is sent again when the queue accepts messages", dest)}
+	case !isReturned:
+		return event.Outcome{Verdict: event.Acked}
+	case dest.exchange == "":
+		return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: fmt.Sprintf("there is no queue %q (312 NO_ROUTE)", dest.routingKey)}
+	}
+	return event.Outcome{Verdict: event.Returned, Code: amqp.NoRoute, Reason: fmt.Sprintf("no queue is bound to %s (312 NO_ROUTE)", dest)}
+}
+
+// unknownOutcome returns the outcome of an event that was sent but not confirmed. cause is the reason why no confirm came.
+func unknownOutcome(cause error) event.Outcome {
+	reason := "sent, but no confirm came: " + errorText(cause)
+	if errors.Is(cause, errStopping) {
+		reason = "sent, but the relay stopped before a confirm came"
+	}
+	return event.Outcome{Verdict: event.Unknown, Reason: reason}
 }

@@ -144,11 +144,15 @@ func (m *messageBuilder) usualDestination(e *event.Event) (destination, error) {
 	return dest, err
 }
 
-// destinationOf returns the destination of an event that build has accepted before. It returns no error, because the routing key template
-// has already worked for this event.
-func (m *messageBuilder) destinationOf(e *event.Event) destination {
-	dest, _ := m.resolveDestination(e)
-	return dest
+// exchangeOf returns the exchange of resolveDestination, without the cost of the routing key template. Any goroutine may call it.
+func (m *messageBuilder) exchangeOf(e *event.Event) string {
+	switch {
+	case e.Queue != nil:
+		return ""
+	case e.Exchange != nil:
+		return *e.Exchange
+	}
+	return m.exchange
 }
 
 // checkLimits returns an error if a message exceeds a limit of AMQP. If the message were sent, the AMQP client or RabbitMQ would close the

@@ -1,24 +1,28 @@
-// Package publisher publishes events to RabbitMQ, and returns the outcome of each. It manages the connection, waits for the confirms, and
-// interprets RabbitMQ's errors. It does not use the outbox table. The relay decides what to do with an outcome.
+// Package publisher publishes events to RabbitMQ, and returns the outcome of each. It keeps the connection, waits for the confirms, and
+// interprets RabbitMQ's errors. It does not use the outbox table, and retries no event. Many outboxes can share one Publisher.
 //
-// Contract:
+// # Outcomes
 //
 //   - Acked means that RabbitMQ confirmed the message and routed it to at least one queue, or that a delayed exchange keeps it.
 //     If Event.Mandatory is false, it means only that RabbitMQ confirmed the message.
 //   - Returned, ClosedChannel and Unsendable mean that the event or its destination is the cause of the failure. A lost connection, an
 //     alarm, a missing configured exchange or a slow RabbitMQ leads to Unsent or Unknown, and a queue that rejects messages leads to
 //     Nacked.
-//   - Run keeps one connection for Publish, and reconnects after failures. One call of Publish sends each event at most once.
-//   - Publish never waits for a confirm. While RabbitMQ blocks publishers (connection.blocked), Publish sends nothing.
-//   - If an exchange or a queue is missing, forbidden, full or silent, a circuit breaker keeps it from delaying other events. The caller has
-//     to follow Outcome.RetryAfter and RetryRequests, and to set Event.WaitedFor and Event.Nacked.
+//   - If a confirm does not come within Options.ConfirmTimeout, the outcome has TimedOut set, and the Publisher reconnects.
 //
-// Messages keep the order of the events only within one call of Publish, and only if there is no failure and their exchange is known to
-// work. About 1 MiB, or one larger message, is buffered in memory before it is written to the connection.
+// # Channels
 //
-// A session is a connection with its channels. Publish sends events on the main session, which is usually the only one. More sessions are
-// open while an old one waits for its last confirms, and to find an event because of which RabbitMQ closes connections. Besides the
-// goroutine that calls Run, there are four for each session, and one for each probe.
+// A Publisher has one connection with at most eight channels. If RabbitMQ denies a message, it closes the channel without saying which
+// message it was, and the confirms of the other messages are lost. So events that may be denied are kept apart from the others:
+//
+//   - Events for the configured exchange, and for exchanges that have confirmed an event, share the main channel.
+//   - Events for other exchanges, and the unconfirmed events of a channel that RabbitMQ has closed, are sent alone on a spare channel.
+//     Only an event that was alone is blamed for a closed channel. An event that finds no spare channel soon is Unsent.
+//   - If RabbitMQ denies an exchange, other events for it get the same outcome for a second, without being sent.
+//   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on one spare channel. An event is
+//     blamed if this happens again during its turn.
+//
+// Messages keep the order of the events only within one call of Publish, and only on the main channel.
 package publisher
 
 import (
@@ -31,10 +35,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // Options configure a Publisher. New does not check all of them, because package config has already checked the values from users.
@@ -60,7 +61,6 @@ type Options struct {
 	// .AggregateID, .ID, .Sequence and .Outbox, for example "{{.AggregateType}}.{{.EventType}}". "" means "{{.EventType}}".
 	RoutingKey     string
 	ConfirmTimeout time.Duration // how long RabbitMQ may take to confirm an event
-	MaxInFlight    int           // maximum number of events that were sent and have no outcome yet; Publish does not send more
 	Instance       string        // the name of the connection in RabbitMQ's management pages
 	Logger         *slog.Logger
 }
@@ -68,24 +68,18 @@ type Options struct {
 // Publisher publishes events to RabbitMQ. Use New to create one. Run may be called only once. Any goroutine may call the
 // other methods.
 type Publisher struct {
-	opts       Options
-	routingKey routingKeyFunc
-	builder    *messageBuilder // converts events to messages; hold publishMu while you call its method build
-	breaker    *breaker
+	opts    Options
+	builder *messageBuilder // converts events to messages; hold sendLock while you call its method build
+	// sendLock contains a value while a message is built and written. It is no sync.Mutex, because the wait for it has to end with a context.
+	sendLock chan struct{}
+	history  *history
 
-	session          atomic.Pointer[session] // the main session, on which Publish sends events; nil if there is no connection
-	nextEndpoint     atomic.Int64            // index of the URL to try first: the one that worked last, or the next one after a failure
-	exchangeDenied   atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
-	newSessionNeeded chan struct{}           // receives a value when the main session should be replaced
-	goroutines       sync.WaitGroup          // all goroutines that Run waits for
-	publishMu        sync.Mutex              // held while Publish sends events, because the builder can build only one message at a time
-	isStopped        bool                    // whether Run is ending, so that no probe may be started; guarded by publishMu
-
-	connectionLimitLog throttle.Throttle
+	session        atomic.Pointer[session] // nil if there is no connection
+	exchangeDenied atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
+	nextEndpoint   int                     // index of the URL to try first; only the goroutine that connects uses it
 
 	mu    sync.Mutex
 	state State
-	vhost string        // of the latest main session; "" if there was none yet
 	ready chan struct{} // closed while events can be published
 }
 
@@ -100,15 +94,14 @@ type State struct {
 func (s State) ready() bool { return s.Connected && !s.Blocked }
 
 // Await waits for the outcomes of the events of one call of Publish, and returns them in the order of these events. If ctx is done first,
-// events without a confirm have the outcome Unknown. Call the Await of each Publish exactly once. Any goroutine may do so, and several
-// calls may wait at the same time.
+// Await returns at once, events without a confirm have the outcome Unknown, and no more of the events are sent. Any goroutine may call it.
 type Await = func(ctx context.Context) []event.Outcome
 
 // New returns a Publisher that is not connected yet. It returns an error if a URL, a file for TLS or the routing key template is wrong.
 func New(o Options) (*Publisher, error) {
 	p := &Publisher{
-		opts: o, state: State{Reason: "not connected yet"}, ready: make(chan struct{}), breaker: newBreaker(o.Exchange, o.Logger),
-		newSessionNeeded: make(chan struct{}, 1),
+		opts: o, sendLock: make(chan struct{}, 1), history: newHistory(o.Exchange),
+		state: State{Reason: "not connected yet"}, ready: make(chan struct{}),
 	}
 	endpoints, err := o.readEndpoints()
 	for i, ep := range endpoints {
@@ -119,14 +112,14 @@ func New(o Options) (*Publisher, error) {
 			err = errors.Join(err, fmt.Errorf("URL number %d: %w", i+1, tlsErr))
 		}
 	}
-	var keyErr error
-	if p.routingKey, keyErr = parseRoutingKey(o.RoutingKey); keyErr != nil {
+	routingKey, keyErr := parseRoutingKey(o.RoutingKey)
+	if keyErr != nil {
 		err = errors.Join(err, fmt.Errorf("routing key template: %w", keyErr))
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.builder = newMessageBuilder(o.Exchange, p.routingKey)
+	p.builder = newMessageBuilder(o.Exchange, routingKey)
 	return p, nil
 }
 
@@ -144,66 +137,44 @@ func (p *Publisher) Ready() <-chan struct{} {
 	return p.ready
 }
 
-// Routing returns the settings that decide where events go, with the vhost of the latest connection. It returns nil if there was no
-// connection yet. Any goroutine may call it.
-func (p *Publisher) Routing() *event.Routing {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.vhost == "" {
-		return nil
-	}
-	return &event.Routing{Vhost: p.vhost, Exchange: p.opts.Exchange, RoutingKey: normalizeRoutingKey(p.opts.RoutingKey)}
-}
-
 // Destination returns the exchange and the routing key that an event is published with. Any goroutine may call it.
 func (p *Publisher) Destination(e *event.Event) (exchange, routingKey string) {
 	dest, _ := p.builder.resolveDestination(e) // ignore an error in the routing key template, because the event's outcome contains it
 	return dest.exchange, dest.routingKey
 }
 
-// Publish sends events without waiting for their confirms. When ctx is done, the connection is lost, or RabbitMQ blocks publishers, Publish
-// stops, and the remaining events have the outcome Unsent. Events that have to wait for a probe are sent by Await. Do not change the
-// events until Await has returned.
+// Publish sends each event at most once. It never waits for a confirm or a spare channel, only for room in the write buffer of about 1 MiB.
+// Events that need a spare channel are sent in the background, so ctx has to last until Await has returned. When ctx is done, the
+// connection is lost, or RabbitMQ blocks publishers, the remaining events have the outcome Unsent. The end of ctx affects no other call.
 func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
-	p.publishMu.Lock()
-	defer p.publishMu.Unlock()
 	s := p.session.Load()
 	if s == nil {
 		outcomes := slices.Repeat([]event.Outcome{{Verdict: event.Unsent, Reason: "not connected to RabbitMQ: " + p.State().Reason}}, len(events))
 		return func(context.Context) []event.Outcome { return outcomes }
 	}
-	s.batches.Add(1)
-	b := &batch{
-		Publisher: p, session: s, events: events,
-		outcomes: make([]event.Outcome, len(events)), confirms: make([]*amqp.DeferredConfirmation, len(events)),
-	}
-	b.send(ctx)
-	return func(awaitCtx context.Context) []event.Outcome {
-		defer s.batches.Done()
-		if len(b.postponed) > 0 {
-			b.sendPostponed(ctx, awaitCtx)
+	ctx, stopSending := context.WithCancel(ctx)
+	b := &batch{Publisher: p, session: s, messages: make([]message, len(events))}
+	var postponed []*message
+	for i := range events {
+		m := &b.messages[i]
+		m.event = events[i]
+		if b.sendUnlessAlone(ctx, m) != nil {
+			postponed = append(postponed, m)
 		}
-		return p.await(awaitCtx, b)
 	}
-}
-
-// await waits for the outcomes of a batch, tells the breaker, and returns them.
-func (p *Publisher) await(ctx context.Context, b *batch) []event.Outcome {
-	unconfirmed, cause := b.collectConfirms(ctx)
-	for _, i := range unconfirmed {
-		b.outcomes[i] = unknownOutcome(cause)
-		p.breaker.suspect(&b.events[i], p.builder.destinationOf(&b.events[i]), cause)
-	}
-	for i, result := range b.probes {
+	// This goroutine goes on if Await returns early, because the channels must learn which messages are no longer in flight.
+	finished := make(chan struct{})
+	go func() {
+		defer close(finished)
+		defer stopSending()
+		b.finish(ctx, postponed)
+	}()
+	return func(ctx context.Context) []event.Outcome {
 		select {
-		case b.outcomes[i] = <-result:
+		case <-finished:
 		case <-ctx.Done():
-			b.outcomes[i] = unknownOutcome(errStopping)
+			stopSending()
 		}
+		return b.outcomes()
 	}
-	p.acceptDelayedMessages(b)
-	if p.breaker.recordOutcomes(p.builder, b.events, b.outcomes) {
-		p.requestNewSession(b.session)
-	}
-	return b.outcomes
 }

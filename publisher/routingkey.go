@@ -1,10 +1,8 @@
 package publisher
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"text/template"
 
@@ -12,8 +10,6 @@ import (
 )
 
 const defaultRoutingKey = "{{.EventType}}"
-
-var threeDigits = regexp.MustCompile(`\d\D*\d\D*\d`)
 
 // routingKeyFunc returns the routing key for an event that has none of its own. Several goroutines may call it at the same time.
 type routingKeyFunc func(*event.Event) (string, error)
@@ -39,15 +35,6 @@ func CheckRoutingKey(text string) error {
 	return nil
 }
 
-// normalizeRoutingKey returns a template without the spaces that have no effect, as in {{ .ID }}, so that templates can be compared.
-func normalizeRoutingKey(text string) string {
-	t, err := template.New("routing key").Parse(cmp.Or(text, defaultRoutingKey))
-	if err != nil || t.Tree == nil {
-		return text
-	}
-	return t.Root.String()
-}
-
 // parseRoutingKey parses the template for routing keys, and returns a function that applies it to an event. The default template and fixed
 // routing keys are common, so they are handled without the slower package text/template.
 func parseRoutingKey(text string) (routingKeyFunc, error) {
@@ -69,16 +56,4 @@ func parseRoutingKey(text string) (routingKeyFunc, error) {
 		}
 		return key.String(), nil
 	}, nil
-}
-
-// keyPattern returns the routing key of an event with a * for each word that looks like an id: the aggregate id, or a word with three digits
-// or more. Keys with the same pattern probably lead to the same queues.
-func keyPattern(e *event.Event, routingKey string) string {
-	words := strings.Split(routingKey, ".")
-	for i, word := range words {
-		if word == e.AggregateID || threeDigits.MatchString(word) {
-			words[i] = "*"
-		}
-	}
-	return strings.Join(words, ".")
 }

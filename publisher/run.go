@@ -24,24 +24,15 @@ const (
 	// connect start with minReconnectDelay again.
 	stableSessionAge = 10 * time.Second
 
-	// If a queue rejects messages, the relay opens a new session after a delay, because the queue may accept messages from a new session.
-	// minReplaceDelay and maxReplaceDelay limit this delay. The minimum is long enough for a quorum queue to elect a new leader.
+	// minReplaceDelay and maxReplaceDelay limit the time from a rejected message until the main channel is replaced (see keepMainChannel).
+	// The minimum is long enough for a quorum queue to elect a new leader.
 	minReplaceDelay = 500 * time.Millisecond
 	maxReplaceDelay = time.Minute
 )
 
-// errExchangeDenied means that the relay itself has closed the session, because RabbitMQ denies the configured exchange.
-var errExchangeDenied = errors.New("RabbitMQ denies the configured exchange")
-
 // Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection and returns nil. Before you cancel ctx, wait for the
 // outcomes of all events, because confirms that arrive later are lost.
 func (p *Publisher) Run(ctx context.Context) error {
-	defer func() {
-		p.publishMu.Lock()
-		p.isStopped = true
-		p.publishMu.Unlock()
-		p.goroutines.Wait()
-	}()
 	backOff := newBackOff(minReconnectDelay, maxDeniedReconnectDelay)
 	var outage throttle.Throttle
 	for ctx.Err() == nil {
@@ -49,7 +40,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if err == nil {
 			connectedAt := time.Now()
 			err = p.runSession(ctx, s)
-			if time.Since(connectedAt) > stableSessionAge || isOnlyChannelClosed(err) {
+			if time.Since(connectedAt) > stableSessionAge {
 				backOff.Reset()
 			}
 			outage.Reset()
@@ -87,7 +78,7 @@ func reconnectDelay(backOff *backoff.ExponentialBackOff, err error) time.Duratio
 	return min(delay, maxOutageReconnectDelay)
 }
 
-// connect opens a new main session, and declares the configured exchange.
+// connect opens a new session, and declares the configured exchange.
 func (p *Publisher) connect(ctx context.Context) (*session, error) {
 	return p.openSession(ctx, p.declareExchange)
 }
@@ -99,7 +90,7 @@ func (p *Publisher) openSession(ctx context.Context, prepare func(*session) erro
 		return nil, fmt.Errorf("reading the URL of RabbitMQ: %w", errs)
 	}
 	for range endpoints {
-		n := p.nextEndpoint.Load() % int64(len(endpoints)) // there may be fewer endpoints than before
+		n := p.nextEndpoint % len(endpoints) // there may be fewer endpoints than before
 		ep := endpoints[n]
 		s, err := p.dialSession(ctx, ep, prepare)
 		if err == nil {
@@ -113,7 +104,7 @@ func (p *Publisher) openSession(ctx context.Context, prepare func(*session) erro
 		if ctx.Err() != nil {
 			break
 		}
-		p.nextEndpoint.Store(n + 1)
+		p.nextEndpoint = n + 1
 	}
 	return nil, errs
 }
@@ -144,11 +135,19 @@ func (p *Publisher) declareExchange(s *session) error {
 	return nil
 }
 
-// runSession makes s the main session until it is lost or ctx is done. Then it closes the session, and returns the reason for the loss.
+// runSession lets Publish use s until it is lost or ctx is done. Then it closes the session, and returns the reason for the loss.
 func (p *Publisher) runSession(ctx context.Context, s *session) error {
 	p.opts.Logger.Info("connected to RabbitMQ", "url", s.endpoint.redacted, "exchange", p.opts.Exchange)
 	p.setSession(s, State{Connected: true})
-	s = p.awaitLoss(ctx, s)
+	s.goroutines.Go(func() { s.markLost(p.keepMainChannel(s)) })
+	select {
+	case <-ctx.Done():
+		s.markLost(errStopping)
+	case <-s.lost:
+	}
+	if isConfirmTimeout(s.lossCause) || s.socket.timedOut.Load() {
+		p.nextEndpoint++ // this node may be cut off from the others
+	}
 	p.setSession(nil, State{Reason: errorText(s.lossCause)})
 	if ctx.Err() == nil {
 		p.opts.Logger.Warn("lost the connection to RabbitMQ", "url", s.endpoint.redacted, "error", errorText(s.lossCause))
@@ -157,21 +156,36 @@ func (p *Publisher) runSession(ctx context.Context, s *session) error {
 	return s.lossCause
 }
 
-// awaitLoss waits until the main session is lost or ctx is done, and returns the last main session. Meanwhile it runs the ticks of the
-// breaker, and replaces the session on request, at growing intervals.
-func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
-	var replaceTimer <-chan time.Time // receives a value when the session has to be replaced; nil if no replacement is planned
-	backOff, replacedAt := newBackOff(minReplaceDelay, maxReplaceDelay), time.Now()
+// keepMainChannel opens a new main channel whenever RabbitMQ has closed it. It returns when this fails or the session is lost.
+//
+// It also replaces the main channel after RabbitMQ has rejected messages, at growing intervals. If a quorum queue has no leader when a
+// channel first publishes to it, RabbitMQ rejects all messages from this channel to this queue until the dead node is back, even if the
+// queue has a new leader. The old channel is closed after its last confirm.
+func (p *Publisher) keepMainChannel(s *session) error {
+	var (
+		replaceTimer <-chan time.Time // nil if no replacement is planned
+		replaced     *channel         // the channel that was replaced last
+		replacedAt   time.Time
+		closedLog    throttle.Throttle
+	)
+	backOff := newBackOff(minReplaceDelay, maxReplaceDelay)
 	for {
+		main := s.mainChannel()
 		select {
-		case <-ctx.Done():
-			s.markLost(errStopping)
-			return s
 		case <-s.lost:
-			return s
-		case <-p.breaker.timer.C:
-			p.breaker.tick(time.Now())
-		case <-p.newSessionNeeded:
+			return s.lossCause
+		case <-main.closed:
+			if s.isLost() {
+				return s.lossCause
+			}
+			if closedLog.Allow() {
+				p.opts.Logger.Warn("RabbitMQ closed the channel because of an event: unconfirmed events are sent again, each alone",
+					"error", errorText(main.closeCause))
+			}
+			if err := p.reopenMainChannel(s, main.closeCause); err != nil {
+				return err
+			}
+		case <-s.nacked:
 			if replaceTimer != nil {
 				continue
 			}
@@ -181,64 +195,36 @@ func (p *Publisher) awaitLoss(ctx context.Context, s *session) *session {
 			replaceTimer = time.After(backOff.NextBackOff())
 		case <-replaceTimer:
 			replaceTimer = nil
-			s, replacedAt = p.replaceSession(ctx, s), time.Now()
-		}
-	}
-}
-
-// requestNewSession asks Run to replace s, if that is still the main session, because a queue rejects its messages or gives no confirms.
-func (p *Publisher) requestNewSession(s *session) {
-	if s == p.session.Load() {
-		select {
-		case p.newSessionNeeded <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// replaceSession opens a new main session, because a queue rejects messages from the old one and may accept those from a new one. For
-// example, a quorum queue may have no leader when a session first publishes to it. RabbitMQ then rejects all messages from this session to
-// this queue until the dead node is back, even if the queue has a new leader.
-//
-// The old session is closed after its last confirm. If no new session can be opened, replaceSession returns the old one.
-func (p *Publisher) replaceSession(ctx context.Context, old *session) *session {
-	if old.blocked.Load() {
-		return old
-	}
-	s, err := p.connect(ctx)
-	if err != nil {
-		if isConnectionLimit(err) { // RabbitMQ allows no second connection, so end the old one first; Run then opens a new one
-			if p.connectionLimitLog.Allow() {
-				p.opts.Logger.Warn("RabbitMQ denies a second connection: raise the connection limit of the user or vhost", "error", err)
+			if replaced != nil && !isClosed(replaced.closed) {
+				continue // a third channel would exceed the limit
 			}
-			old.markLost(errors.New("closed in order to reconnect, because a queue does not accept messages"))
+			if err := s.openMainChannel(); err != nil {
+				return err
+			}
+			p.opts.Logger.Debug("replaced the channel because a queue does not accept messages")
+			replaced, replacedAt = main, time.Now()
+			s.goroutines.Go(main.closeAfterConfirms)
 		}
-		return old
 	}
-	p.opts.Logger.Debug("reconnected because a queue does not accept messages", "url", s.endpoint.redacted)
-	p.publishMu.Lock() // so that no Publish uses the old session any more
-	p.setSession(s, State{Connected: true})
-	p.publishMu.Unlock()
-	p.goroutines.Go(func() {
-		defer context.AfterFunc(ctx, func() { old.markLost(errStopping) })()
-		old.batches.Wait()
-		old.close()
-	})
-	return s
 }
 
-// setSession sets the main session, which is nil if there is no connection, and the state.
+// reopenMainChannel opens a new main channel after RabbitMQ has closed the old one because of cause.
+func (p *Publisher) reopenMainChannel(s *session, cause error) error {
+	if isExchangeDenied(cause) { // any exchange that has worked may be gone, also the configured one
+		p.history.forgetWorkingExchanges()
+		if err := p.declareExchange(s); err != nil {
+			return err
+		}
+	}
+	return s.openMainChannel()
+}
+
+// setSession sets the session, which is nil if there is no connection, and the state.
 func (p *Publisher) setSession(s *session, state State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.session.Store(s)
-	if s != nil {
-		p.vhost = s.endpoint.uri.Vhost
-	}
 	p.setState(state)
-	if s != nil && p.exchangeDenied.Load() { // RabbitMQ has denied the exchange while this session was opened, so check the permission
-		s.markLost(errExchangeDenied)
-	}
 }
 
 // setState sets the state, and closes or replaces the channel that Ready returns. The caller holds p.mu.
@@ -253,8 +239,8 @@ func (p *Publisher) setState(state State) {
 	}
 }
 
-// setBlocked records and logs that RabbitMQ has begun or stopped to block publishers on a session. It ignores sessions other than the main
-// session.
+// setBlocked records and logs that RabbitMQ has begun or stopped to block publishers on a session. It ignores a session that Publish does
+// not use.
 func (p *Publisher) setBlocked(s *session, b amqp.Blocking) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -269,13 +255,11 @@ func (p *Publisher) setBlocked(s *session, b amqp.Blocking) {
 	}
 }
 
-// stopForDeniedExchange closes the main session because RabbitMQ denies the configured exchange. So nothing is published until Run has
+// stopForDeniedExchange ends a session because RabbitMQ denies the configured exchange. So nothing is published until Run has
 // reconnected, which succeeds only when RabbitMQ accepts messages for the exchange.
-func (p *Publisher) stopForDeniedExchange(err error) {
+func (p *Publisher) stopForDeniedExchange(s *session, cause error) {
 	if !p.exchangeDenied.Swap(true) {
-		p.opts.Logger.Error("RabbitMQ denies the configured exchange, retrying", "error", err)
+		p.opts.Logger.Error("RabbitMQ denies the configured exchange, retrying", "error", p.opts.explainExchangeError(cause, s.endpoint.uri.Vhost))
 	}
-	if s := p.session.Load(); s != nil {
-		s.markLost(errExchangeDenied)
-	}
+	s.markLost(errExchangeDenied)
 }

@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -24,30 +25,29 @@ const (
 // writeBuffers contains empty write buffers, so that an idle socket need not keep one.
 var writeBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// socket is the network connection that the AMQP client uses. It adds a write buffer, so that the client's writes rarely block. RabbitMQ
+// socket is the network connection that the AMQP client uses. It adds a write buffer, so that the client's writes never block. RabbitMQ
 // may stop reading, for example during a memory alarm. Without the buffer the client would then block in a write, and hold locks that it
 // needs to close the connection, to read confirms and to send heartbeats (amqp091-go#178, #222).
 //
-//   - Write appends to the buffer, and one goroutine sends the buffer to RabbitMQ. Write blocks only while the buffer is full, and never
-//     after setBufferUnlimited(true).
+//   - Write appends to the buffer and never blocks. One goroutine sends the buffer to RabbitMQ. To limit the buffer, call awaitRoom before
+//     each message.
 //   - If RabbitMQ reads nothing for writeTimeout, the socket is closed, unless RabbitMQ blocks publishers. Heartbeats are not
 //     enough to notice this, because RabbitMQ still sends them if a stuck queue keeps it from reading.
-//   - If a Read fails, all blocked and later Writes fail, too.
+//   - If a Read fails, all later Writes fail, too.
 type socket struct {
 	net.Conn
 	writeTimeout time.Duration // the socket is closed if RabbitMQ reads nothing for this long
 	timedOut     atomic.Bool   // whether the socket was closed because of writeTimeout
 
-	beforeRead  func()       // called by Read
-	readTimeout atomic.Int64 // the socket is closed if RabbitMQ sends nothing for this long, in nanoseconds; 0 during the handshake
-	lastRead    atomic.Int64 // when Read last returned, as Unix time in nanoseconds
+	beforeRead func()       // called by Read
+	lastRead   atomic.Int64 // when Read last returned, as Unix time in nanoseconds
 
-	mu                sync.Mutex
-	stateChanged      sync.Cond     // signaled when buffer, bufferIsUnlimited, closing or closeErr has changed
-	buffer            *bytes.Buffer // data that was written, but not sent to RabbitMQ yet; nil if there is none
-	bufferIsUnlimited bool          // whether the buffer may grow beyond writeBufferSize, so that Write never blocks
-	closing           bool          // whether Close was called
-	closeErr          error         // why the socket is closed; nil if it is open
+	mu           sync.Mutex
+	stateChanged sync.Cond     // signaled when buffer, blocked, closing or closeErr has changed
+	buffer       *bytes.Buffer // data that was written, but not sent to RabbitMQ yet; nil if there is none
+	blocked      bool          // whether RabbitMQ blocks publishers
+	closing      bool          // whether Close was called
+	closeErr     error         // why the socket is closed; nil if it is open
 
 	flushEnded chan struct{} // closed when flush has returned
 }
@@ -61,13 +61,25 @@ func newSocket(conn net.Conn, writeTimeout time.Duration, beforeRead func()) *so
 	return s
 }
 
+// awaitRoom waits while the buffer is full. It also returns when ctx is done, RabbitMQ blocks publishers, or the socket is closed.
+func (s *socket) awaitRoom(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.buffer != nil && s.buffer.Len() >= writeBufferSize && !s.blocked && s.closeErr == nil && ctx.Err() == nil {
+		stop := context.AfterFunc(ctx, func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.stateChanged.Broadcast()
+		})
+		s.stateChanged.Wait()
+		stop()
+	}
+}
+
 // Write appends all of p to the buffer, or returns an error.
 func (s *socket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.buffer != nil && s.buffer.Len() >= writeBufferSize && !s.bufferIsUnlimited && s.closeErr == nil {
-		s.stateChanged.Wait()
-	}
 	if s.closeErr != nil {
 		return 0, s.closeErr
 	}
@@ -122,7 +134,7 @@ func (s *socket) send(data []byte) error {
 			return err
 		}
 		s.mu.Lock()
-		mayRetry := s.bufferIsUnlimited && !s.closing // RabbitMQ blocks publishers, or the relay is stopping
+		mayRetry := s.blocked && !s.closing
 		s.mu.Unlock()
 		if !mayRetry {
 			s.timedOut.Store(true)
@@ -132,23 +144,11 @@ func (s *socket) send(data []byte) error {
 	return nil
 }
 
-// sinceLastRead returns the time since RabbitMQ last sent something, and reports whether a heartbeat is missing. RabbitMQ sends heartbeats
-// at intervals of half the negotiated heartbeat timeout (https://www.rabbitmq.com/docs/heartbeats). readTimeout is one and a half times the
-// heartbeat timeout. So if nothing came for half of readTimeout, at least one heartbeat is missing.
-func (s *socket) sinceLastRead() (since time.Duration, heartbeatMissing bool) {
-	since = time.Since(time.Unix(0, s.lastRead.Load()))
-	readTimeout := time.Duration(s.readTimeout.Load())
-	return since, readTimeout > 0 && since > readTimeout/2
-}
+// sinceLastRead returns the time since RabbitMQ last sent something.
+func (s *socket) sinceLastRead() time.Duration { return time.Since(time.Unix(0, s.lastRead.Load())) }
 
-// Read reads from the connection. If this fails, for example because no heartbeat came within readTimeout, Read closes the socket, which
-// also unblocks Write.
+// Read reads from the connection. If this fails, for example because no heartbeat came in time, Read closes the socket.
 func (s *socket) Read(p []byte) (int, error) {
-	if d := time.Duration(s.readTimeout.Load()); d > 0 {
-		if err := s.Conn.SetReadDeadline(time.Now().Add(d)); err != nil {
-			return 0, err
-		}
-	}
 	s.beforeRead()
 	n, err := s.Conn.Read(p[:min(len(p), maxReadSize)])
 	s.lastRead.Store(time.Now().UnixNano())
@@ -163,21 +163,11 @@ func (s *socket) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// SetReadDeadline sets the deadline during the AMQP handshake. After the handshake it does nothing, because Read sets its own deadlines.
-// The AMQP client extends its deadlines on the goroutine that sends heartbeats. A blocked write can keep that goroutine from doing so in
-// time, and then a healthy connection would time out.
-func (s *socket) SetReadDeadline(t time.Time) error {
-	if s.readTimeout.Load() > 0 {
-		return nil
-	}
-	return s.Conn.SetReadDeadline(t)
-}
-
-// setBufferUnlimited sets whether the write buffer may grow beyond writeBufferSize, so that Write never blocks.
-func (s *socket) setBufferUnlimited(on bool) {
+// setBlocked records whether RabbitMQ blocks publishers.
+func (s *socket) setBlocked(blocked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.bufferIsUnlimited = on
+	s.blocked = blocked
 	s.stateChanged.Broadcast()
 }
 
