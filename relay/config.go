@@ -73,7 +73,7 @@ type Config struct {
 	ScanInterval      time.Duration    // time between scans for events whose notification was lost; at least 10 ms, default 5 s
 	BatchSize         int              // maximum number of events in one claim; at most 10,000, default 500
 	MaxEventBytes     int              // a larger event (payload, headers, properties) becomes DEAD without being read; at most 512 MiB, default 16 MiB
-	Lease             time.Duration    // time until others take over the events of a frozen relay; above ConfirmTimeout, default 1 min
+	Lease             time.Duration    // time after which a claim has expired; above ConfirmTimeout, default 1 min
 	MaxAttempts       int              // number of failed attempts after which an event is DEAD; default 20
 	BackoffBase       time.Duration    // wait before the first retry, which doubles with each attempt; default 1 s
 	BackoffMax        time.Duration    // longest wait between two attempts; default 17 min

@@ -48,7 +48,7 @@ func groupByDatabase(entries []*entry) (databases []*database) {
 	return databases
 }
 
-// withConnections creates the pool and the listener, calls serve, and closes them. They stay open after ctx is done, because the last events
+// withConnections creates the pool and the listener, prepares the connections to RabbitMQ, calls serve, and closes them. They stay open after ctx is done, because the last events
 // have to be marked.
 func (d *database) withConnections(ctx context.Context, serve func() error) (err error) {
 	c := d.entries[0]
@@ -56,7 +56,7 @@ func (d *database) withConnections(ctx context.Context, serve func() error) (err
 	if d.listenConfig != nil {
 		connection.FollowPrimary(d.listenConfig) // needs no Check, because the listener's pings find a dead connection
 	}
-	d.pool, err = scanner.OpenDatabase(ctx, d.poolConfig, scanner.DatabaseOptions{BehindPooler: c.Listen != nil, ManyOutboxes: c.hasManyOutboxes()})
+	d.pool, err = scanner.OpenDatabase(ctx, d.poolConfig, c.Listen != nil)
 	if err != nil {
 		return err
 	}
@@ -66,6 +66,9 @@ func (d *database) withConnections(ctx context.Context, serve func() error) (err
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	goroutines.Go(func() { periodic.Run(ctx, periodic.EachSecond(primary.Check)) })
+	for _, e := range d.entries {
+		e.connect = sync.OnceFunc(func() { goroutines.Go(func() { _ = e.publisher.Run(ctx) }) })
+	}
 	if !c.PollOnly {
 		log := c.componentLogger("listener")
 		if conn := d.poolConfig.ConnConfig; c.hasManyOutboxes() {
@@ -75,7 +78,7 @@ func (d *database) withConnections(ctx context.Context, serve func() error) (err
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {
 				return connection.Open(ctx, cmp.Or(d.listenConfig, d.poolConfig))
 			},
-			UseConn: d.pool.Use, OnVerified: d.pool.LockPresence, Logger: log,
+			UseConn: d.pool.Use, Logger: log,
 		})
 		d.startListening = sync.OnceFunc(func() { goroutines.Go(func() { d.listener.Run(ctx) }) })
 	}

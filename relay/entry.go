@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -61,6 +63,9 @@ type entry struct {
 	name            string
 	index           int
 	hasScanInterval bool // whether the entry has a scan interval of its own
+
+	publisher *publisher.Publisher // shared by all outboxes of the entry
+	connect   func()               // starts the publisher, if that has not happened yet; set while the entry's database is open
 }
 
 // hasManyOutboxes reports whether there is a list or a pattern, even if it stands for only one outbox.
@@ -70,13 +75,13 @@ func (c *Config) hasManyOutboxes() bool { return len(c.Outboxes) > 0 || sql.IsPa
 func (c *Config) entries() ([]*entry, error) {
 	if len(c.Outboxes) == 0 {
 		e := c.newEntry(0, &Outbox{})
-		return []*entry{e}, e.check()
+		return []*entry{e}, e.prepare()
 	}
 	var entries []*entry
 	var problems []error
 	for i := range c.Outboxes {
 		e := c.newEntry(i, &c.Outboxes[i])
-		err := e.check()
+		err := e.prepare()
 		if nameErr := CheckName(e.name); nameErr != nil {
 			err = errors.Join(fmt.Errorf("its Name %w", nameErr), err)
 		}
@@ -119,29 +124,25 @@ func (e *entry) sharesDatabase(other *entry) bool {
 	return e.Database == other.Database && e.Listen == other.Listen
 }
 
-// check returns an error if a setting is wrong, or a file for RabbitMQ can't be read.
-func (e *entry) check() error {
+// prepare creates the entry's publisher. It returns an error if a setting is wrong, or a file for RabbitMQ can't be read.
+func (e *entry) prepare() (err error) {
 	if err := e.validate(); err != nil {
 		return err
 	}
-	_, err := e.newPublisher("")
-	return err
-}
-
-// newPublisher returns a publisher for the outbox with the given name.
-func (c *Config) newPublisher(name string) (*publisher.Publisher, error) {
-	connectionName := "outbox-relay " + c.Instance
-	if c.hasManyOutboxes() {
-		connectionName += " " + name
-	}
-	pub, err := publisher.New(publisher.Options{
-		URLs: c.readAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile,
-		Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey, DelayedExchanges: c.DelayedExchanges,
-		ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: maxBatchesInFlight * c.BatchSize, Instance: connectionName,
-		Logger: c.componentLogger("publisher"),
+	e.publisher, err = publisher.New(publisher.Options{
+		URLs: e.readAMQPURLs, CAFile: e.AMQPCAFile, CertFile: e.AMQPCertFile, KeyFile: e.AMQPKeyFile,
+		Exchange: e.Exchange, ExchangeType: e.ExchangeType, RoutingKey: e.RoutingKey, DelayedExchanges: e.DelayedExchanges,
+		ConfirmTimeout: e.ConfirmTimeout, Instance: strings.TrimSpace("outbox-relay " + e.Instance + " " + e.name), Logger: e.publisherLogger(),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("reading the AMQP URLs and their files for TLS: %w", err)
+		return fmt.Errorf("reading the AMQP URLs and their files for TLS: %w", err)
 	}
-	return pub, nil
+	return nil
+}
+
+func (e *entry) publisherLogger() *slog.Logger {
+	if e.hasManyOutboxes() {
+		return e.componentLogger("publisher").With("outbox", OutboxName(e.name, e.Schema, e.Schema))
+	}
+	return e.componentLogger("publisher")
 }

@@ -43,8 +43,8 @@ func (o *outbox) registerGauges(reads *pacer) {
 	}
 	addBoolGauge := func(name, help string, value func() bool) { o.metrics.MustRegister(newBoolGauge(name, help, value)) }
 	addGauge("outbox_scan_interval_seconds", "The current --scan-interval.", func() float64 { return o.dispatcher.ScanInterval().Seconds() })
-	addBoolGauge("outbox_broker_connected", "1 while connected to RabbitMQ.", func() bool { return o.publisher.State().Connected })
-	addBoolGauge("outbox_broker_blocked", "1 while RabbitMQ blocks publishers.", func() bool { return o.publisher.State().Blocked })
+	addBoolGauge("outbox_broker_connected", "1 while connected to RabbitMQ.", func() bool { return o.entry.publisher.State().Connected })
+	addBoolGauge("outbox_broker_blocked", "1 while RabbitMQ blocks publishers.", func() bool { return o.entry.publisher.State().Blocked })
 	if o.db.listener != nil {
 		addBoolGauge("outbox_listener_connected", "1 while notifications arrive on the LISTEN connection.", o.db.listener.Connected)
 		addGauge("outbox_listener_echo_seconds", "Time that the relay's last test notification to itself took. 0 if none has arrived.",

@@ -95,7 +95,7 @@ func (m *member) health() Health {
 		if err := o.dispatcher.DatabaseError(); err != nil {
 			h.Database = err.Error()
 		}
-		switch s := o.publisher.State(); {
+		switch s := o.entry.publisher.State(); {
 		case s.Blocked:
 			h.Broker = "blocked: " + s.Reason
 		case !s.Connected:

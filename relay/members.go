@@ -154,8 +154,6 @@ func (m *member) findSchemas(ctx context.Context) (schemas []string, err error) 
 // keepRunning runs one of many outboxes until ctx is done. If the outbox can't run, as before its migration, keepRunning reports that, and
 // tries again at each scan interval.
 func (r *Relay) keepRunning(ctx context.Context, m *member) {
-	r.budget.AddOutboxes(1)
-	defer r.budget.AddOutboxes(-1)
 	lastProblem := ""
 	for r.starts.wait(ctx); ctx.Err() == nil; r.awaitNextScan(ctx, m.entry, nil) {
 		if err := r.runOutbox(ctx, m); err != nil {

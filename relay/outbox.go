@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,14 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/outbox-relay/outbox-relay/dispatcher"
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/dispatch"
-	"github.com/outbox-relay/outbox-relay/internal/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/listener"
-	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -28,13 +28,12 @@ import (
 type outbox struct {
 	config       *Config
 	schema       string
-	isMatch      bool        // whether a pattern has found the schema
 	isChecked    atomic.Bool // whether the schema was found to contain an outbox that may be used
 	db           *database
 	scanner      *scanner.Scanner
-	publisher    *publisher.Publisher
+	entry        *entry
 	subscription *listener.Subscription // nil with Config.PollOnly
-	dispatcher   *dispatch.Relay
+	dispatcher   *dispatcher.Dispatcher
 	setup        *setupCheck
 	metrics      *prometheus.Registry // one collector for all metrics, so that either all or none are registered
 	jobs         []periodic.Job       // beside those of the dispatcher
@@ -46,7 +45,6 @@ func (r *Relay) runOutbox(ctx context.Context, m *member) error {
 	if err != nil {
 		return err
 	}
-	defer o.scanner.Close()
 	unregister, err := m.config.register(o.metrics)
 	if err != nil {
 		return err
@@ -58,29 +56,23 @@ func (r *Relay) runOutbox(ctx context.Context, m *member) error {
 
 // newOutbox creates the parts, and connects them with each other.
 func (r *Relay) newOutbox(m *member) (*outbox, error) {
-	c := &m.config
-	pub, err := c.newPublisher(m.name)
-	if err != nil {
-		return nil, err
-	}
+	c, pub := &m.config, m.entry.publisher
 	sc, err := scanner.New(m.db.pool, scanner.Options{
-		Name: m.name, Schema: m.schema, Instance: c.Instance, Lease: c.Lease, MaxAttempts: c.MaxAttempts, Retention: max(c.Retention, 0),
+		Name: m.name, Schema: m.schema, Instance: c.Instance, Lease: c.Lease, Retention: max(c.Retention, 0),
 		ContinueAfterDead: c.ContinueAfterDead, MaxEventBytes: c.MaxEventBytes,
 	})
 	if err != nil {
 		return nil, err
 	}
-	o := &outbox{
-		config: c, schema: m.schema, isMatch: sql.IsPattern(m.entry.Schema), db: m.db, scanner: sc, publisher: pub, metrics: prometheus.NewRegistry(),
-	}
-	options := dispatch.Options{
-		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Lease: c.Lease, Grace: max(c.Grace, 0),
-		Policy: dispatch.Policy{
+	o := &outbox{config: c, schema: m.schema, entry: m.entry, db: m.db, scanner: sc, metrics: prometheus.NewRegistry()}
+	o.setup = newSetupCheck(o)
+	options := dispatcher.Options{
+		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Grace: max(c.Grace, 0), Budget: r.budget, CheckSetup: o.setup.request,
+		Policy: dispatcher.Policy{
 			MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
-			Unroutable: dispatch.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.ContinueAfterDead,
+			Unroutable: dispatcher.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.ContinueAfterDead,
 		},
-		MaxInFlight: maxBatchesInFlight * c.BatchSize, MaxInFlightBytes: maxBytesInFlight, Budget: r.budget,
-		Logger: c.componentLogger("relay"), Metrics: dispatch.NewMetrics(o.metrics, r.histograms), RetryRequests: pub.RetryRequests(),
+		Logger: c.componentLogger("relay"), Metrics: dispatcher.NewMetrics(o.metrics, r.histograms),
 	}
 	if c.Trace != nil {
 		options.Trace = func(a event.Attempt) string {
@@ -88,15 +80,13 @@ func (r *Relay) newOutbox(m *member) (*outbox, error) {
 			return c.Trace(a)
 		}
 	}
-	table := dispatch.Table{Outbox: sc, Leases: sc, Held: sc, Refusals: sc, Prune: sc.Prune, SaveReport: o.saveReport}
-	var notifications dispatch.Listener
+	var notifications dispatcher.Listener
 	if m.db.listener != nil {
 		o.subscription = m.db.listener.NewSubscription(m.schema)
 		notifications = o.subscription
 	}
-	o.dispatcher = dispatch.New(options, table, pub, notifications)
-	o.setup = newSetupCheck(sc, m.schema, m.db, c.Logger)
-	o.jobs = append(o.setup.jobs(c.checkInterval(), o.dispatcher.IdleGates()), o.routingJob())
+	o.dispatcher = dispatcher.New(options, sc, pub, notifications)
+	o.jobs = []periodic.Job{o.setup.job()}
 	o.registerGauges(&r.gaugeReads)
 	return o, nil
 }
@@ -105,24 +95,19 @@ func (r *Relay) newOutbox(m *member) (*outbox, error) {
 // way, and returns a *sql.SchemaError.
 func (o *outbox) run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	// The connections stay open after ctx is done, because the dispatcher still waits for confirms and marks the last events.
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
-	connCtx, closeConns := context.WithCancel(context.WithoutCancel(ctx))
-	defer closeConns()
-
-	connectBroker := sync.OnceFunc(func() { goroutines.Go(func() { _ = o.publisher.Run(connCtx) }) })
+	defer stop(nil)
 	if !o.config.hasManyOutboxes() { // one of many may be tried again and again, without ever needing RabbitMQ
-		connectBroker()
+		o.entry.connect()
 	}
 	if err := o.waitForDatabase(ctx); err != nil {
 		return err
 	}
-	unmarked := 0 // no reason for an error, because these events are sent again after a takeover
+	unmarked := 0 // no reason for an error, because the next owner sends these events again
 	if ctx.Err() == nil {
-		connectBroker()
-		goroutines.Go(func() { periodic.Run(connCtx, append(o.jobs, o.versionJob(stop))...) })
+		o.entry.connect()
+		goroutines.Go(func() { periodic.Run(ctx, append(o.jobs, o.versionJob(stop))...) })
 		if o.subscription != nil {
 			o.subscription.Open()
 			defer o.subscription.Close()
@@ -137,10 +122,19 @@ func (o *outbox) run(ctx context.Context) error {
 	return nil
 }
 
+// versionInterval returns the time between two checks of an outbox's version. For each of many it is about a minute, and differs so that the
+// checks spread out.
+func (c *Config) versionInterval() time.Duration {
+	if c.hasManyOutboxes() {
+		return 45*time.Second + rand.N(30*time.Second)
+	}
+	return 10 * time.Second
+}
+
 // versionJob returns the job that calls stop when a migration has made the schema too new for this relay, or when a pattern
 // must no longer serve it.
 func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
-	job := periodic.Every(o.config.checkInterval(), func(ctx context.Context) {
+	return periodic.Every(o.config.versionInterval(), func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
 		defer cancel()
 		err := o.scanner.Use(ctx, func(conn *pgx.Conn) error {
@@ -154,8 +148,6 @@ func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
 			stop(err)
 		}
 	})
-	job.Gate = &o.dispatcher.IdleGates().Shared
-	return job
 }
 
 // waitForDatabase waits until the database answers, or ctx is done. It returns an error only if the schema is missing or has the wrong
@@ -213,7 +205,7 @@ func (o *outbox) checkSchema(ctx context.Context) error {
 		return connection.ExplainError(err)
 	}
 	_ = o.db.pool.Use(ctx, func(conn *pgx.Conn) error {
-		err = doctor.Explain(ctx, conn, o.schema, err)
+		err = setup.Explain(ctx, conn, o.schema, err)
 		return err
 	})
 	return err
@@ -221,7 +213,7 @@ func (o *outbox) checkSchema(ctx context.Context) error {
 
 // checkMatch returns a *sql.SchemaError if a pattern has found the schema, but must not serve it.
 func (o *outbox) checkMatch(ctx context.Context, conn *pgx.Conn) error {
-	if !o.isMatch {
+	if !sql.IsPattern(o.entry.Schema) {
 		return nil
 	}
 	return sql.CheckMatch(ctx, conn, o.schema)

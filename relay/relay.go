@@ -1,8 +1,8 @@
 // Package relay runs the relay in a Go program, such as a service or its tests. The relay publishes the events of the outbox table in
 // PostgreSQL to RabbitMQ, each at least once. The command `outbox-relay run` uses this package, so both have the same guarantees.
 //
-// Create the outbox first, with `outbox-relay migrate` or [sql.Migrate]. Then call [New] and [Relay.Run]. Several relays can run in one
-// process, on the same outbox or on different ones. The package handles no signals, serves no HTTP, and has no global state.
+// Create the outbox first, with `outbox-relay migrate` or [sql.Migrate]. Then call [New] and [Relay.Run]. Of several relays on one outbox,
+// one works and the others stand by. The package handles no signals, serves no HTTP, and has no global state.
 //
 // One relay can also serve many outboxes, with a pattern in [Config.Schema] or a list in [Config.Outboxes]. Then its log lines and metrics
 // have the key "outbox".
@@ -20,17 +20,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/outbox-relay/outbox-relay/dispatcher"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/dispatch"
 )
 
-const (
-	// maxBatchesInFlight limits the number of events in flight, in batches. An event is in flight from its claim until its outcome is saved.
-	// With four batches, the relay can claim one, publish one and save the outcomes of one at the same time, with one in reserve.
-	maxBatchesInFlight = 4
-	// maxBytesInFlight is the maximum size of the payloads and headers of the events in flight, for all outboxes together.
-	maxBytesInFlight = 64 << 20
-)
+// maxBytesInFlight is the maximum size of the payloads and headers of the events in flight, for all outboxes together.
+const maxBytesInFlight = 64 << 20
 
 // Relay moves events from outboxes to RabbitMQ. Use New to create one. Any goroutine may call the methods.
 type Relay struct {
@@ -38,9 +33,9 @@ type Relay struct {
 	databases []*database
 	hasRun    atomic.Bool
 
-	histograms *dispatch.Histograms
-	budget     *dispatch.Budget // nil with a single outbox
-	starts     pacer            // of outboxes
+	histograms *dispatcher.Histograms
+	budget     *dispatcher.Budget
+	starts     pacer // of outboxes
 	gaugeReads pacer
 
 	mu              sync.Mutex
@@ -60,7 +55,7 @@ func New(config Config) (*Relay, error) {
 	config.setDefaults()
 	return &Relay{
 		config: config, databases: groupByDatabase(entries), scanInterval: config.ScanInterval, intervalChanged: make(chan struct{}),
-		members: map[string]*member{},
+		members: map[string]*member{}, budget: dispatcher.NewBudget(maxBytesInFlight),
 	}, nil
 }
 
@@ -68,15 +63,14 @@ func New(config Config) (*Relay, error) {
 // returns nil. While PostgreSQL or RabbitMQ is down, also at the start, Run logs this and waits.
 //
 // Run returns a *[sql.SchemaError] if the outbox is missing or has the wrong version, or about ten seconds after a migration has made it
-// too new for this build (some scans later if the relay is idle). With many outboxes it reports such an outbox within
-// about a minute, and goes on.
+// too new for this build. With many outboxes it reports such an outbox within about a minute, and goes on.
 // It returns another error if the metrics can't be registered, or if Run was called before.
 func (r *Relay) Run(ctx context.Context) error {
 	if r.hasRun.Swap(true) {
 		return errors.New("a relay can run only once: create another one with relay.New")
 	}
 	metrics := prometheus.NewRegistry()
-	r.histograms = dispatch.NewHistograms(metrics)
+	r.histograms = dispatcher.NewHistograms(metrics)
 	unregister, err := r.config.register(metrics)
 	if err != nil {
 		return err
@@ -90,7 +84,6 @@ func (r *Relay) Run(ctx context.Context) error {
 			return r.runOutbox(ctx, m)
 		})
 	}
-	r.budget = dispatch.NewBudget(maxBytesInFlight)
 	if r.config.OnStart != nil {
 		r.config.OnStart()
 	}

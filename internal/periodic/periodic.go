@@ -14,10 +14,7 @@ type Job struct {
 	Run func(ctx context.Context) (wait time.Duration)
 
 	Delay time.Duration   // time before the first call; 0 means at once
-	Wake  <-chan struct{} // a value from this channel ends the wait early, also that at the gate; may be nil
-
-	Gate    *Gate       // has to be passed before each call; may be nil
-	HasWork func() bool // reports whether the last call has left work, so that the next one skips the gate; may be nil
+	Wake  <-chan struct{} // a value from this channel ends the wait early; may be nil
 }
 
 // Every returns a job that calls run after each interval. The interval counts from the start of the previous call.
@@ -53,25 +50,11 @@ func (j Job) repeat(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
-			j.awaitGate(ctx)
 		case <-j.Wake:
 		}
 		if ctx.Err() != nil {
 			return
 		}
 		timer.Reset(j.Run(ctx))
-	}
-}
-
-func (j Job) awaitGate(ctx context.Context) {
-	if j.Gate == nil || j.HasWork != nil && j.HasWork() {
-		return
-	}
-	if line := j.Gate.line(); line != nil {
-		select {
-		case <-ctx.Done():
-		case <-line:
-		case <-j.Wake:
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package dispatch
+package dispatcher
 
 import (
 	"time"
@@ -13,12 +13,12 @@ type Metrics struct {
 	*Histograms
 	Published           prometheus.Counter
 	PublishFailures     *prometheus.CounterVec // its label "reason" is an event.Verdict
-	Dead                *prometheus.CounterVec // its label "reason" is an event.Verdict or lease_expired
+	Dead                *prometheus.CounterVec // its label "reason" is an event.Verdict or taken_over
 	Wakeups             *prometheus.CounterVec // its label "reason" is a Reason
 	EventsClaimed       *prometheus.CounterVec // its label "reason" is a Reason
 	MissedNotifications prometheus.Counter
 	LeaseLost           prometheus.Counter
-	InFlight            prometheus.Gauge
+	InFlight, Owner     prometheus.Gauge
 }
 
 // Histograms are the metrics that all outboxes of a relay share, because they have about 250 series.
@@ -70,14 +70,15 @@ func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 		PublishFailures:     byReason("outbox_publish_failures_total", "Events that were not confirmed, by reason."),
 		Dead:                byReason("outbox_dead_total", "Events that became DEAD, by reason."),
 		Wakeups:             byReason("outbox_wakeups_total", "Wake-ups of the relay, by reason."),
-		EventsClaimed:       byReason("outbox_events_claimed_total", "Events claimed, by the reason of the wake-up that found them."),
+		EventsClaimed:       byReason("outbox_events_claimed_total", "Events claimed and sent, by the reason of the wake-up that found them."),
 		MissedNotifications: counter("outbox_missed_notifications_total", "Events that the scan found although a notification should have come."),
 		LeaseLost:           counter("outbox_lease_lost_total", "Events that another relay took over before their outcome was saved."),
 		InFlight:            prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
+		Owner:               prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_owner", Help: "1 while this relay owns the outbox, 0 while it stands by."}),
 	}
-	reg.MustRegister(m.InFlight)
+	reg.MustRegister(m.InFlight, m.Owner)
 	for _, reason := range reasons {
-		if reason != ReasonPoll && reason != ReasonBacklog && reason != ReasonBulk { // these polls are no wake-ups, because the relay was awake
+		if reason == ReasonNotify || reason == ReasonScan || reason == ReasonReconnect { // the others need no wake-up
 			m.Wakeups.WithLabelValues(string(reason))
 		}
 		m.EventsClaimed.WithLabelValues(string(reason))
@@ -90,12 +91,9 @@ func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 			m.Dead.WithLabelValues(verdict.String())
 		}
 	}
-	m.Dead.WithLabelValues("lease_expired")
+	m.Dead.WithLabelValues(takenOver)
 	return m
 }
-
-// observeClaim records the duration of a claim that began at the given time and ends now.
-func (m *Metrics) observeClaim(began time.Time) { m.ClaimSeconds.Observe(time.Since(began).Seconds()) }
 
 // observeLag records the lag of an event. If the event was traced, traceID is added to the histogram as an exemplar, which links to the
 // trace.

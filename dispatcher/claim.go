@@ -1,0 +1,183 @@
+package dispatcher
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+const (
+	// firstClaimSize is the number of events in the first claim of a term. It doubles while claims are full, and falls if their events do not
+	// fit the limit on bytes, because PostgreSQL has to decompress large events to measure them.
+	firstClaimSize = 16
+	// waitingClaimSize is the maximum number of events in a claim that are not new. A new event may have to wait for such a claim.
+	waitingClaimSize = 100
+	// aloneAfter is the number of takeovers after which an event is suspected of killing its relays. No other is claimed while it is in flight.
+	aloneAfter = 2
+	// minTakeovers is the lowest number of takeovers that make an event DEAD. Other events may share its first three.
+	minTakeovers = 5
+)
+
+// flight is an event in flight.
+type flight struct {
+	scanner.Claimed
+	reason Reason
+	key    *key // nil if it has no ordering key
+
+	mark      scanner.Mark  // has only the ids until the loop has decided what becomes of the event
+	outcome   event.Outcome // valid if outcomeAt is not zero
+	outcomeAt time.Time
+	retryAt   time.Time // when to try the mark again that the database has refused; zero if it has not
+}
+
+// claim runs one claim if there is a reason and room for it, and reports whether it did.
+func (t *term) claim(ctx context.Context) (claimed bool, err error) {
+	room := t.room()
+	if room == 0 {
+		if !t.now.Before(t.wakeUp.pollAt) {
+			t.wakeUp.reason = ReasonBacklog
+		}
+		return false, nil
+	}
+	r := &scanner.Request{
+		MaxEvents: min(room, t.claimSize), AloneAfter: aloneAfter, MaxTakeovers: t.maxTakeovers(), KeyStarts: t.keys.starts,
+	}
+	if r.Search = t.nextSearch(r.MaxEvents); r.Search == nil && t.now.Before(t.wakeUp.pollAt) {
+		return false, nil
+	}
+	r.Visit = t.visit()
+	r.MaxBytes = t.opts.Budget.reserve()
+	defer t.opts.Budget.add(-r.MaxBytes)
+	_, byID := r.Search.(scanner.IDSearch)
+
+	t.promise(ownerTimeout) // in case the statement is slow
+	claim, err := t.table.Claim(ctx, &t.frontier, r)
+	switch {
+	case !scanner.IsRefusal(err):
+	case byID:
+		t.handleRefusal(r.Search.(scanner.IDSearch), err)
+		return true, nil
+	default: // skip all its events, and find the guilty ones when they are tried again
+		r.ListOnly = true
+		claim, err = t.table.Claim(ctx, &t.frontier, r)
+	}
+	if err != nil {
+		return false, err
+	}
+	t.promise(r.ValidFor)
+	t.outage.end()
+	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())
+	t.handleClaim(r, &claim)
+	if t.skipped.newEvents >= maxSkipped {
+		return false, fmt.Errorf("%d new events can't be claimed: the log names some of them", t.skipped.newEvents)
+	}
+	return true, nil
+}
+
+// nextSearch returns a search for at most limit waiting events, or nil if none is due. The kinds of waiting events take turns.
+func (t *term) nextSearch(limit int) scanner.Search {
+	if t.gates.isPaused("") {
+		return nil
+	}
+	limit = min(limit, waitingClaimSize)
+	mayTakeMore := len(t.skipped.events) < maxSkipped
+	crowd := min(limit, t.roomForCrowds())
+	for range len(scanner.Lanes) + 3 {
+		t.turn = (t.turn + 1) % (len(scanner.Lanes) + 3)
+		var search scanner.Search
+		switch lane := t.turn - 3; {
+		case t.turn == 0:
+			search = t.skipped.search(t.now, limit)
+		case !mayTakeMore:
+		case t.turn == 1:
+			search = t.keys.search(min(limit, t.roomForHeld()))
+		case t.turn == 2:
+			search = t.gates.search(t.now, crowd)
+		default:
+			if at, ok := t.dueAt[scanner.Lanes[lane]]; ok && !t.now.Before(at) && crowd > 0 {
+				search = scanner.LaneSearch{Lane: scanner.Lanes[lane], Count: crowd}
+			}
+		}
+		if search != nil {
+			return search
+		}
+	}
+	return nil
+}
+
+// handleClaim takes the events of a claim, and notes where to search next.
+func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
+	t.gates.setPauses(claim.Pauses)
+	t.dueAt = map[scanner.WaitsFor]time.Time{}
+	for lane, dueIn := range claim.DueIn {
+		t.dueAt[lane] = t.now.Add(dueIn)
+	}
+	switch found := len(claim.Events) + len(claim.Skipped); {
+	case found == r.MaxEvents:
+		t.claimSize = min(max(t.claimSize, 2*found), t.opts.BatchSize)
+	case claim.MoreNew || claim.MoreWaiting:
+		t.claimSize = min(max(2*found, 1), t.opts.BatchSize)
+	}
+	switch search := r.Search.(type) {
+	case scanner.GateSearch:
+		t.gates.searched(search, claim)
+	case scanner.KeySearch:
+		t.keys.searched(search, claim)
+	case scanner.IDSearch:
+		defer t.handleRetries(search, claim) // after admit, so that their keys are never free in between
+	}
+	t.skip(claim.Skipped)
+	newEvents, reason := 0, t.reasonForNew()
+	for i := range claim.Events {
+		e := &claim.Events[i]
+		if f := t.inFlight[e.ID]; f != nil { // its lease has expired, but it is not sent again
+			f.mark.ClaimID = claim.ID
+			continue
+		}
+		f := &flight{Claimed: *e, reason: ReasonDue, mark: scanner.Mark{ID: e.ID, ClaimID: claim.ID}}
+		switch e.WaitedFor {
+		case scanner.ForRelay:
+			f.reason = reason
+			newEvents++
+		case scanner.ForCapacity, scanner.ForResume:
+			f.reason = ReasonBulk
+		}
+		t.admit(f)
+	}
+	if _, byID := r.Search.(scanner.IDSearch); !byID {
+		t.planNextPoll(claim, newEvents, r.LookAhead)
+	}
+	if len(claim.Events) > 0 {
+		t.opts.Metrics.InFlight.Set(float64(len(t.inFlight)))
+		t.opts.Logger.Debug("claimed", "claim_id", claim.ID, "events", len(claim.Events), "wake", reason)
+	}
+}
+
+// admit decides whether a claimed event is sent, or has to wait.
+func (t *term) admit(f *flight) {
+	t.remember(f)
+	switch {
+	case f.Takeovers >= t.maxTakeovers():
+		t.giveUp(f)
+	case f.DueIn > 0: // the trigger that schedules events was disabled
+		t.letWait(f, scanner.ForSchedule, "")
+		f.mark.HoldsKey = f.key != nil && f.DueIn <= sql.ClockTolerance
+	case f.key != nil && t.mustWaitForKey(f):
+		t.letWait(f, scanner.ForKey, f.OrderingKey)
+	case t.gates.isPaused(f.Type):
+		t.letWait(f, scanner.ForResume, f.Type)
+	case t.gates.isSilent(f.Type) && f.WaitedFor != scanner.ForDestination:
+		t.letWait(f, scanner.ForDestination, f.Type)
+	case f.key != nil:
+		t.enqueue(f)
+	default:
+		t.sendable = append(t.sendable, f)
+	}
+}
+
+// maxTakeovers returns the number of takeovers in a row that make an event DEAD.
+func (t *term) maxTakeovers() int { return max(t.opts.Policy.MaxAttempts, minTakeovers) }

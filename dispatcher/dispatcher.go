@@ -1,0 +1,184 @@
+// Package dispatcher moves the events of one outbox to RabbitMQ, and decides what becomes of each. It contains neither SQL nor AMQP.
+//
+// One relay owns an outbox, and the others stand by (standby.go). The time for which a relay is the owner is a term. During a term one
+// goroutine runs the loop (term.go), and only it uses the term's state. The loop sends events (send.go), marks them with their outcomes
+// (mark.go), and claims more (claim.go). It keeps the order of each key (keys.go), holds back event types that are paused or that RabbitMQ
+// rejects (gates.go), and retries events that were locked (skipped.go). Three more goroutines scan, prune and show that the owner is alive
+// (background.go), and one for each batch waits for its confirms.
+//
+// If anything unexpected happens, the term ends. The next one begins with empty memory, and claims the unfinished events again.
+package dispatcher
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stats"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+// Await waits until RabbitMQ has answered for all events of one call of Publish, and returns their outcomes in the same order. If ctx is
+// done first, the remaining outcomes are Unknown.
+type Await = func(ctx context.Context) []event.Outcome
+
+// Broker is the connection to RabbitMQ.
+type Broker interface {
+	// Ready returns a channel that is closed as soon as events can be published.
+	Ready() <-chan struct{}
+	// Publish sends events without waiting for their confirms. If ctx is done first, the remaining events are Unsent. Several goroutines may
+	// call it at the same time.
+	Publish(ctx context.Context, events []event.Event) Await
+}
+
+// Listener says when the outbox may have news.
+type Listener interface {
+	Notified() <-chan struct{}              // receives a value when a writer has committed
+	Requested() <-chan struct{}             // receives a value when an operator has changed something, or another relay has notified
+	ConnectionChanged() <-chan struct{}     // receives a value when notifications begin or cease to arrive
+	NotifyOthers(ctx context.Context) error // notifies the other relays
+	// RoundTrip returns how long the relay's last test notification to itself took, or 0 if none has arrived yet. connected reports whether
+	// notifications arrive now.
+	RoundTrip() (roundTrip time.Duration, connected bool)
+}
+
+// Options configure a Dispatcher. All but Trace are required.
+type Options struct {
+	ScanInterval time.Duration // time between two scans
+	BatchSize    int           // maximum number of events in one claim
+	Policy       Policy
+	Grace        time.Duration // maximum time from the end of Run's context until Run returns
+	Budget       *Budget
+	Logger       *slog.Logger
+	Metrics      *Metrics
+
+	// CheckSetup is called at the start of each term, and when the scan has found events without a notification. It must not block.
+	CheckSetup func()
+	// Trace is called for each attempt whose outcome was written to the table, always by the same goroutine. It returns the id of the
+	// attempt's trace, or "" if it has none.
+	Trace func(event.Attempt) (traceID string)
+}
+
+// Dispatcher moves the events of one outbox. Run may be called once. Any goroutine may call the other methods.
+type Dispatcher struct {
+	opts     Options
+	table    *scanner.Scanner
+	broker   Broker
+	listener Listener
+
+	outage   outage
+	eventLog throttle.Summary
+	stats    *stats.Stats
+
+	scanInterval    atomic.Int64  // in nanoseconds
+	intervalChanged chan struct{} // wakes the loop or the standby
+	reportNow       chan struct{}
+}
+
+// New returns a Dispatcher without starting it. If listener is nil, only polling finds events.
+func New(opts Options, table *scanner.Scanner, broker Broker, listener Listener) *Dispatcher {
+	if listener == nil {
+		listener = noListener{}
+	}
+	d := &Dispatcher{
+		opts: opts, table: table, broker: broker, listener: listener,
+		outage: outage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
+		intervalChanged: make(chan struct{}, 1), reportNow: make(chan struct{}, 1),
+	}
+	d.scanInterval.Store(int64(opts.ScanInterval))
+	return d
+}
+
+// ScanInterval returns the current scan interval.
+func (d *Dispatcher) ScanInterval() time.Duration { return time.Duration(d.scanInterval.Load()) }
+
+// SetScanInterval changes the scan interval while the relay runs.
+func (d *Dispatcher) SetScanInterval(interval time.Duration) {
+	d.scanInterval.Store(int64(interval))
+	signal(d.intervalChanged)
+	signal(d.reportNow)
+}
+
+// DatabaseError returns the last error of the database while the relay waits for it to recover, and nil while the database works.
+func (d *Dispatcher) DatabaseError() error { return d.outage.err() }
+
+// Run stands by or moves events until ctx is done. Then it claims no more events, waits for the outstanding confirms, makes unconfirmed
+// events PENDING again, gives up the outbox, and returns within Options.Grace. It returns the number of events whose outcome could not be
+// written in time. The next owner sends these again.
+func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
+	graceCtx, cancel := withGrace(ctx, d.opts.Grace)
+	defer cancel()
+	var reports sync.WaitGroup
+	defer reports.Wait()
+	reports.Go(func() { d.saveReports(ctx) })
+	defer d.eventLog.FlushAll()
+
+	reason := ReasonStart
+	for id := scanner.FirstTerm(); d.standBy(ctx, id); id++ {
+		var err error
+		d.opts.Metrics.Owner.Set(1)
+		unmarked, err = d.runTerm(ctx, graceCtx, id, reason)
+		d.opts.Metrics.Owner.Set(0)
+		reason = ReasonReconnect
+		switch {
+		case ctx.Err() != nil || errors.Is(err, errNoBroker):
+			d.resign(graceCtx, id)
+		case errors.Is(err, scanner.ErrTermOver):
+			d.opts.Logger.Warn("this relay has lost the outbox", "error", err)
+		case errors.Is(err, scanner.ErrWentBack):
+			d.opts.Logger.Info("searching the outbox from its start again", "error", err)
+		default:
+			d.outage.wait(ctx, err)
+		}
+	}
+	return unmarked
+}
+
+// withGrace returns a context that ends later than ctx, by the duration grace. It contains the values of ctx.
+func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return graceCtx, func() { stop(); cancel() }
+}
+
+// noListener is the Listener for --wake=none. It never receives a notification.
+type noListener struct{}
+
+func (noListener) Notified() <-chan struct{}          { return nil }
+func (noListener) Requested() <-chan struct{}         { return nil }
+func (noListener) ConnectionChanged() <-chan struct{} { return nil }
+func (noListener) NotifyOthers(context.Context) error { return nil }
+func (noListener) RoundTrip() (time.Duration, bool)   { return 0, false }
+
+// signal sends a value to a channel of capacity 1, unless it already contains one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// received reports whether a channel is closed or has a value, which it takes.
+func received(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// sleep waits for a duration, or until a value comes from wake. It returns false if ctx is done.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}

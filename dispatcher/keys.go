@@ -1,0 +1,153 @@
+package dispatcher
+
+import (
+	"math"
+
+	"github.com/google/uuid"
+
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+const (
+	// maxQueue is the number of events of an ordering key that wait in memory. Further ones are held in the table, so that a slow key can't
+	// fill the window.
+	maxQueue = 50
+	// maxKeyStarts is the number of busy keys for which the loop remembers how far they have come.
+	maxKeyStarts = 200
+)
+
+// keys keeps the order of the events with the same ordering key (docs/design.md, "Order"; ordering.pml is a model of it).
+//
+// Claims find the events of a key in order. So each earlier event is finished, is in flight, was skipped, or waits in the table.
+type keys struct {
+	active   map[string]*key     // the keys with events in flight, or with skipped ones
+	sendable []*key              // those whose queue the loop sends next
+	toSearch map[string]struct{} // keys whose held events may be free to go on
+	starts   map[string]int64    // for scanner.Request.KeyStarts
+}
+
+// key is the state of an active ordering key.
+type key struct {
+	name      string
+	events    int       // in flight or skipped
+	queue     []*flight // events that wait in memory, in the order in which they are sent
+	isSending bool      // whether a batch of its events is out, or is about to be sent
+	stop      int64     // lowest sequence number of its events that were skipped or have to wait; all later ones are held
+
+	hasMoved  bool // whether one of its events was sent or skipped
+	hasWaited bool // whether one of its events has waited in the table, or has to
+}
+
+func newKeys() keys {
+	return keys{active: map[string]*key{}, toSearch: map[string]struct{}{}, starts: map[string]int64{}}
+}
+
+// acquire returns the state of a key, and keeps it until release is called.
+func (ks *keys) acquire(name string) *key {
+	if ks.active[name] == nil {
+		ks.active[name] = &key{name: name, stop: math.MaxInt64}
+	}
+	ks.active[name].events++
+	return ks.active[name]
+}
+
+// release forgets a key after its last event. From then on the table tells whether its events have to wait.
+func (ks *keys) release(k *key) {
+	if k.events--; k.events > 0 {
+		return
+	}
+	delete(ks.active, k.name)
+	if k.hasMoved && k.hasWaited {
+		ks.toSearch[k.name] = struct{}{}
+	}
+}
+
+// stopAt holds the events of a key that come after a sequence number.
+func (ks *keys) stopAt(k *key, sequence int64) {
+	k.stop, k.hasWaited = min(k.stop, sequence), true
+	if start, ok := ks.starts[k.name]; ok {
+		ks.starts[k.name] = min(start, sequence)
+	}
+}
+
+// mustWaitForKey reports whether a claimed event has to be held in the table.
+func (t *term) mustWaitForKey(f *flight) bool {
+	waitsInTable := f.Earlier != uuid.Nil && t.inFlight[f.Earlier] == nil
+	return waitsInTable || f.Sequence > f.key.stop || len(f.key.queue) >= maxQueue
+}
+
+// enqueue lets an event be sent after the events of its key that are in flight.
+func (t *term) enqueue(f *flight) {
+	k := f.key
+	k.queue, k.hasMoved, k.hasWaited = append(k.queue, f), true, k.hasWaited || f.HoldsKey
+	if !k.isSending {
+		k.isSending, t.keys.sendable = true, append(t.keys.sendable, k)
+	}
+}
+
+// continueKey is called when the batch of a key has ended.
+func (t *term) continueKey(k *key) {
+	if k.isSending = len(k.queue) > 0; k.isSending {
+		t.keys.sendable = append(t.keys.sendable, k)
+	}
+}
+
+// holdQueue holds the events of a key that wait in memory.
+func (t *term) holdQueue(k *key) {
+	for _, f := range k.queue {
+		t.letWait(f, scanner.ForKey, k.name)
+	}
+	k.queue = nil
+}
+
+// search returns a search for at most limit held events, or nil.
+func (ks *keys) search(limit int) scanner.Search {
+	var search scanner.KeySearch
+	for name := range ks.toSearch {
+		if len(search.Keys) >= limit {
+			break
+		}
+		delete(ks.toSearch, name)
+		if k := ks.active[name]; k != nil { // release adds it again
+			k.hasMoved, k.hasWaited = true, true
+			continue
+		}
+		search.Keys, search.Starts = append(search.Keys, name), append(search.Starts, ks.starts[name])
+	}
+	if len(search.Keys) == 0 {
+		return nil
+	}
+	search.Count = min(limit/len(search.Keys), maxQueue)
+	return search
+}
+
+// searched records the result of a search. It remembers how far a busy key has come, because the index keeps an entry for each of its
+// finished events while an old snapshot is open.
+func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
+	found := map[string][]int64{}
+	for i := range claim.Events {
+		if e := &claim.Events[i]; e.WaitedFor == scanner.ForKey {
+			found[e.OrderingKey] = append(found[e.OrderingKey], e.Sequence)
+		}
+	}
+	for _, name := range search.Keys {
+		sequences := found[name]
+		if len(sequences) == 0 && claim.MoreWaiting {
+			ks.toSearch[name] = struct{}{}
+		}
+		if len(sequences) == search.Count && len(claim.Skipped) == 0 {
+			ks.setStart(name, sequences[0])
+		}
+	}
+}
+
+// setStart sets the start of a key. If there are too many, it forgets a random one.
+func (ks *keys) setStart(name string, sequence int64) {
+	ks.starts[name] = sequence
+	for other := range ks.starts {
+		if len(ks.starts) <= maxKeyStarts {
+			return
+		}
+		delete(ks.starts, other)
+	}
+}

@@ -1,0 +1,106 @@
+package dispatcher
+
+import (
+	"log/slog"
+	"strconv"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/scanner"
+)
+
+// record updates the metrics, the traces and the log after events were marked. lost is the number of events that were not, because they no
+// longer belonged to their claim.
+func (t *term) record(marked []*flight, lost int) {
+	m := t.opts.Metrics
+	m.InFlight.Set(float64(len(t.inFlight)))
+	if lost > 0 {
+		m.LeaseLost.Add(float64(lost))
+		t.eventLog.CountEvents(slog.LevelWarn, "lease lost: another relay has taken these events and may have sent them too", "", lost)
+	}
+	lags := map[Reason][]time.Duration{} // of the published events
+	for _, f := range marked {
+		traceID := ""
+		if !f.outcomeAt.IsZero() {
+			m.EventsClaimed.WithLabelValues(string(f.reason)).Inc()
+			if t.opts.Trace != nil {
+				traceID = t.opts.Trace(event.Attempt{Event: &f.Event, PollReason: f.mark.Wake, Outcome: f.outcome, Status: f.mark.Status, EndedAt: f.outcomeAt})
+			}
+		}
+		if f.mark.Status == event.Published {
+			lag := f.LagAt(f.outcomeAt)
+			lags[f.reason] = append(lags[f.reason], lag)
+			observeLag(m.DeliveryLag.WithLabelValues(string(f.reason)), lag, traceID)
+			t.logIfLate(f)
+		} else if f.mark.Outcome != "" {
+			t.recordFailure(f)
+		}
+	}
+	for reason, lags := range lags {
+		m.Published.Add(float64(len(lags)))
+		t.stats.AddPublished(string(reason), reason == ReasonNotify, lags)
+	}
+	if len(marked) > 0 {
+		t.opts.Logger.Debug("marked", "events", len(marked))
+	}
+	t.eventLog.Flush()
+}
+
+// recordFailure counts and logs an attempt that has failed.
+func (t *term) recordFailure(f *flight) {
+	mark, cause := &f.mark, f.mark.Error
+	if f.outcome.Verdict == event.ClosedChannel { // the reason names the exchange, and there may be thousands of wrong names
+		cause = strconv.Itoa(mark.Code)
+	}
+	if mark.Outcome != takenOver {
+		t.opts.Metrics.PublishFailures.WithLabelValues(mark.Outcome).Inc()
+	}
+	switch {
+	case mark.Status == event.Dead:
+		t.opts.Metrics.Dead.WithLabelValues(mark.Outcome).Inc()
+		t.logFailure(slog.LevelError, "event is DEAD, will not be retried", cause, f)
+	case mark.Status == event.Failed:
+		t.logFailure(slog.LevelWarn, "event failed, will be retried", cause, f, "retry_in", mark.Delay.Round(time.Millisecond))
+	case f.outcome.TimedOut:
+		t.logFailure(slog.LevelWarn, "a queue gives no confirms: events of this type wait, one is tried at a time", f.Type, f)
+	case mark.WaitsFor == scanner.ForDestination:
+		t.logFailure(slog.LevelWarn, "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time", f.Type, f)
+	default:
+		t.eventLog.CountEvents(slog.LevelInfo, "events handed back, no attempt spent", "", 1)
+	}
+}
+
+// logFailure logs an event that was not published. more contains further log keys and values.
+func (t *term) logFailure(level slog.Level, message, cause string, f *flight, more ...any) {
+	t.eventLog.CountEvents(level, message, cause, 1, append([]any{
+		"event_id", f.ID, "event_type", f.Type, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
+		"wake", f.reason, "lag", f.LagAt(time.Now()).Round(time.Microsecond), "claim_id", f.mark.ClaimID,
+		"outcome", f.mark.Outcome, "error", f.mark.Error,
+	}, more...)...)
+}
+
+// logIfLate logs a published event that was late. A relay that is notified or polls claims an event as soon as its transaction has
+// committed. So the time before that claim was spent in the transaction, and does not count. Nor does it count for bulk events.
+func (t *term) logIfLate(f *flight) {
+	before, after := f.LagAtClaim, f.outcomeAt.Sub(f.ClaimedAt)
+	delay := before + after
+	if f.reason == ReasonNotify || f.reason == ReasonPoll || f.reason == ReasonBulk {
+		delay = after
+	}
+	if delay < event.LateThreshold {
+		return
+	}
+	cause := string(f.reason)
+	switch {
+	case after > before:
+		cause = "confirm"
+	case f.Held:
+		cause = "order"
+	case f.reason == ReasonBacklog:
+		cause = "behind a backlog; if that is a backfill, insert its events with bulk = true"
+	}
+	before, after = before.Round(time.Millisecond), after.Round(time.Millisecond)
+	t.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, 1,
+		"event_id", f.ID, "event_type", f.Type, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
+		"wake", f.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", f.mark.ClaimID, "cause", cause)
+}

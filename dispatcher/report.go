@@ -1,0 +1,52 @@
+package dispatcher
+
+import (
+	"context"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
+)
+
+// The relay saves its report once in reportInterval if that has changed, and otherwise once in idleReportInterval.
+const reportInterval, idleReportInterval = time.Minute, time.Hour
+
+// saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
+// start, because people look then.
+func (d *Dispatcher) saveReports(ctx context.Context) {
+	failureLog := throttle.Throttle{Interval: throttle.Once}
+	var saved event.Report
+	var savedAt time.Time
+	for wait := time.Second; sleep(ctx, wait, d.reportNow); {
+		d.eventLog.Flush()
+		report := d.Report()
+		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
+		isSame := report.Events == saved.Events && report.Advice == saved.Advice && report.ListenerConnected == saved.ListenerConnected &&
+			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications
+		if isSame && time.Since(savedAt) < idleReportInterval || d.outage.err() != nil {
+			continue
+		}
+		if err := d.table.SaveReport(ctx, report); err == nil {
+			saved, savedAt = report, time.Now()
+			failureLog.Reset()
+		} else if ctx.Err() == nil && failureLog.Allow() {
+			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
+		}
+	}
+}
+
+// Report returns a report about the last 24 hours. It contains the number of published events for each Reason and for each minute of the
+// last hour, and the state of the listener.
+func (d *Dispatcher) Report() event.Report {
+	report := event.Report{Wake: "notify", AfterDead: "wait", ScanIntervalSeconds: d.ScanInterval().Seconds()}
+	if d.opts.Policy.ContinueAfterDead {
+		report.AfterDead = "continue"
+	}
+	if d.listener == (noListener{}) {
+		report.Wake = "none"
+	}
+	roundTrip, connected := d.listener.RoundTrip()
+	report.ListenerConnected, report.RoundTripSeconds = connected, roundTrip.Seconds()
+	d.stats.AddToReport(&report)
+	return report
+}
