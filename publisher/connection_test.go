@@ -215,6 +215,37 @@ func TestAwaitEndsWithItsContext(t *testing.T) {
 	}
 }
 
+// One caller waits for room in the write buffer, and others give up meanwhile.
+func TestEndOfOneContextAffectsNoOtherCall(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	proxy := stacktest.NewProxy(t, url)
+	b := start(t, options(proxy.URL+slowHeartbeat))
+	declareQueue(t, openChannel(t, url), "all", "outbox", "#", map[string]any{"x-max-length": 0})
+	payload := make([]byte, 100_000)
+	large := func() []event.Event {
+		events := newEvents("a", 600)
+		for i := range events {
+			events[i].Payload = payload
+		}
+		return events
+	}
+	proxy.Stall()
+	published := make(chan Await, 1)
+	go func() { published <- b.Publish(t.Context(), large()) }()
+	stacktest.Eventually(t, "a call can send nothing", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		return countVerdicts(b.Publish(ctx, large())(ctx)) == "600 unsent"
+	})
+	if len(published) > 0 {
+		t.Error("the write buffer has taken 60 MB")
+	}
+	proxy.Resume(t)
+	b.want(stacktest.Await(t, published, "Publish returns")(t.Context()), "600 acked")
+	b.wantLogged("lost the connection", 0)
+}
+
 func TestDeniedConnections(t *testing.T) {
 	t.Parallel()
 	right, err := url.Parse(stacktest.NewVhost(t))

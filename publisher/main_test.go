@@ -35,7 +35,7 @@ func urls(list ...string) func() ([]string, error) {
 func options(url string) Options {
 	return Options{
 		URLs: urls(url), Exchange: "outbox", ExchangeType: "topic",
-		ConfirmTimeout: stacktest.Timeout, MaxInFlight: 10_000, Instance: "outbox-relay test",
+		ConfirmTimeout: stacktest.Timeout, Instance: "outbox-relay test",
 	}
 }
 
@@ -160,6 +160,13 @@ func (b *fixture) want(outcomes []event.Outcome, tallied string) {
 	b.tb.Helper()
 	if got := countVerdicts(outcomes); got != tallied {
 		b.tb.Fatalf("got %s, want %s; last: %+v\n%s", got, tallied, outcomes[len(outcomes)-1], b.logs)
+	}
+}
+
+func (b *fixture) wantLogged(text string, times int) {
+	b.tb.Helper()
+	if n := strings.Count(b.logs.String(), text); n != times {
+		b.tb.Errorf("%q was logged %d times, want %d", text, n, times)
 	}
 }
 

@@ -143,16 +143,53 @@ func TestSameEventTwiceInFlight(t *testing.T) {
 	b.want(b.publish(e, e), "2 returned")
 }
 
-func TestMoreThanMaxInFlightIsUnsent(t *testing.T) {
+// Two outboxes may contain the same id. And an event may be sent again while the confirm of an abandoned Await is still on its way.
+func TestReturnBelongsToItsOwnSend(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
-	o := options(url)
-	o.MaxInFlight = 10
-	b := start(t, o)
-	first, second := b.Publish(t.Context(), newEvents("a", 8)), b.Publish(t.Context(), newEvents("a", 8))
-	b.want(first(t.Context()), "8 returned")
-	b.want(second(t.Context()), "6 unsent, 2 returned")
-	b.want(b.publish(newEvents("a", 10)...), "10 returned")
+	proxy := stacktest.NewProxy(t, url)
+	b := start(t, options(proxy.URL))
+	declareQueue(t, openChannel(t, url), "yes", "outbox", "yes", nil)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, test := range []struct{ first, second, want string }{{"no", "yes", "1 acked"}, {"yes", "no", "1 returned"}} {
+		events := newEvents(test.first, 1)
+		proxy.Stall()
+		b.want(b.Publish(t.Context(), events)(ended), "1 unknown")
+		events[0].Type = test.second
+		await := b.Publish(t.Context(), events)
+		proxy.Resume(t)
+		b.want(await(t.Context()), test.want)
+		stacktest.Eventually(t, "the first send is forgotten", func() bool { return !b.session.Load().isOnMainChannel(events[0].ID) })
+		b.want(b.publish(events...), test.want)
+	}
+}
+
+// The main channel is replaced while events are in flight, and none of them loses its confirm.
+func TestNacksReplaceTheMainChannel(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	proxy := stacktest.NewProxy(t, url)
+	b, ch := start(t, options(proxy.URL)), openChannel(t, url)
+	declareQueue(t, ch, "full", "outbox", "full", amqp.Table{"x-max-length": int32(0), "x-overflow": "reject-publish"})
+	declareQueue(t, ch, "fine", "outbox", "fine", nil)
+	s, sent := b.session.Load(), 0
+	for range 2 {
+		old := s.mainChannel()
+		b.want(b.publish(newEvents("full", 1)...), "1 nacked")
+		inFlight := b.Publish(t.Context(), newEvents("fine", 100))
+		stacktest.Eventually(t, "the old channel is closed", func() bool {
+			next := b.Publish(t.Context(), newEvents("fine", 100))
+			b.want(inFlight(t.Context()), "100 acked")
+			inFlight, sent = next, sent+100
+			return isClosed(old.closed)
+		})
+		b.want(inFlight(t.Context()), "100 acked")
+		sent += 100
+	}
+	if n := queueLength(t, ch, "fine"); n != sent || b.session.Load() != s {
+		t.Errorf("%d messages for %d events, or a new connection", n, sent)
+	}
 }
 
 func TestNoRoomAfterStop(t *testing.T) {

@@ -185,7 +185,7 @@ func TestConfiguredExchangeDeletedHeals(t *testing.T) {
 			t.Fatal(o)
 		}
 	}
-	stacktest.Eventually(t, "connected again", func() bool { return strings.Count(b.logs.String(), "connected to RabbitMQ") == 2 })
+	stacktest.Eventually(t, "declared again", func() bool { return b.publish(newEvents("a", 1)...)[0].Verdict == event.Returned })
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	b.want(b.publishAll(newEvents("a", 100)), "100 acked")
 }
@@ -216,6 +216,7 @@ func TestPermissionLostAndGranted(t *testing.T) {
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	stacktest.SetPermissions(t, url, "guest", "^nothing$")
 	// RabbitMQ caches permissions for each channel, so it may refuse the exchange only after some messages.
+	events := newEvents("a", 5)
 	var outcomes []event.Outcome
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -223,7 +224,7 @@ func TestPermissionLostAndGranted(t *testing.T) {
 		}
 	})
 	stacktest.Eventually(t, "refused", func() bool {
-		outcomes = b.publish(newEvents("a", 5)...)
+		outcomes = b.publish(events...)
 		for _, o := range outcomes {
 			switch o.Verdict {
 			case event.Unknown, event.Unsent, event.Acked:
@@ -253,10 +254,14 @@ func TestTopicPermission(t *testing.T) {
 	b, ch := start(t, options(url)), openChannel(t, url)
 	declareQueue(t, ch, "all", "outbox", "#", nil)
 	stacktest.Rabbitmqctl(t, "set_topic_permissions", "-p", b.vhost, "guest", "outbox", "^a", ".*")
-	events := newEvents("a", 20)
+	events := newEvents("a", 2001)
 	events[5].Type = "b"
+	began := time.Now()
 	outcomes := b.publishAll(events)
-	b.want(outcomes, "19 acked, 1 refused")
+	t.Log("took", time.Since(began))
+	b.want(outcomes, "2000 acked, 1 refused")
+	b.want(b.publish(events[5]), "1 refused") // its next attempt is alone at once
+	b.wantLogged("lost the connection", 0)
 	if r := outcomes[5].Reason; !strings.Contains(r, `no permission to publish to exchange "outbox" with routing key "b"`) {
 		t.Error(r)
 	}

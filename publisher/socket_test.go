@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"context"
 	"io"
 	"net"
 	"strings"
@@ -11,12 +12,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-func TestSocketFreesAWaitingWrite(t *testing.T) {
+func TestSocketEndsTheWaitForRoom(t *testing.T) {
 	t.Parallel()
 	for name, free := range map[string]func(s *socket, peer net.Conn){
-		"non-blocking": func(s *socket, _ net.Conn) { s.setBufferUnlimited(true) },
-		"aborted":      func(s *socket, _ net.Conn) { s.abort() },
-		"read failed":  func(s *socket, peer net.Conn) { _ = peer.Close(); _, _ = s.Read(make([]byte, 1)) },
+		"blocked":     func(s *socket, _ net.Conn) { s.setBlocked(true) },
+		"aborted":     func(s *socket, _ net.Conn) { s.abort() },
+		"read failed": func(s *socket, peer net.Conn) { _ = peer.Close(); _, _ = s.Read(make([]byte, 1)) },
 		"read by the peer": func(_ *socket, peer net.Conn) {
 			go func() { _, _ = io.Copy(io.Discard, peer) }()
 		},
@@ -29,16 +30,22 @@ func TestSocketFreesAWaitingWrite(t *testing.T) {
 				s.wait()
 				_ = peer.Close()
 			}()
-			for range 2 { // the first is being sent, the second fills the buffer
-				if _, err := s.Write(make([]byte, writeBufferSize)); err != nil {
-					t.Fatal(err)
-				}
+			if _, err := s.Write([]byte{1, 2}); err != nil {
+				t.Fatal(err)
 			}
+			if _, err := peer.Read(make([]byte, 1)); err != nil { // so the second byte is being sent, and the buffer is empty
+				t.Fatal(err)
+			}
+			if _, err := s.Write(make([]byte, writeBufferSize)); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			s.awaitRoom(ctx) // does not affect the next call
 			written := make(chan struct{})
 			go func() {
 				defer close(written)
-				_, _ = s.Write(make([]byte, 2*writeBufferSize))
-				_, _ = s.Write([]byte{1})
+				s.awaitRoom(t.Context())
 			}()
 			select {
 			case <-written:
@@ -81,7 +88,7 @@ func TestSocketGivesUpAPeerThatTakesNothing(t *testing.T) {
 		s.wait()
 		_ = peer.Close()
 	}()
-	s.setBufferUnlimited(true)
+	s.setBlocked(true)
 	if _, err := s.Write([]byte("held back")); err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +96,7 @@ func TestSocketGivesUpAPeerThatTakesNothing(t *testing.T) {
 	if _, err := s.Write([]byte("more")); err != nil {
 		t.Errorf("given up while publishers are blocked: %v", err)
 	}
-	s.setBufferUnlimited(false)
+	s.setBlocked(false)
 	if _, err := s.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "--confirm-timeout") {
 		t.Errorf("reading: %v", err)
 	}
