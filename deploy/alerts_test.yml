@@ -209,3 +209,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: r, outbox: no_database}
             exp_annotations: {summary: "no_database: r could not read the outbox for two minutes"}
+
+  - name: one relay owns each outbox, and the other stands by
+    interval: 1m
+    input_series:
+      - {series: 'outbox_owner{job="j", instance="r", outbox="taken_over"}', values: '1 1 0x20'}
+      - {series: 'outbox_owner{job="j", instance="s", outbox="taken_over"}', values: '0 0 0 1x20'}
+      - {series: 'outbox_ready{job="j", instance="s", outbox="taken_over"}', values: '1x20'}
+      - {series: 'outbox_oldest_bulk_age_seconds{job="j", instance="r", outbox="taken_over"}', values: '900x20'}
+      - {series: 'outbox_oldest_bulk_age_seconds{job="j", instance="s", outbox="taken_over"}', values: '900x20'}
+      - {series: 'outbox_events_claimed_total{job="j", instance="s", outbox="taken_over", reason="bulk"}', values: '0+100x20'}
+      - {series: 'outbox_owner{job="j", instance="r", outbox="no_owner"}', values: '0x20'}
+      - {series: 'outbox_owner{job="j", instance="s", outbox="no_owner"}', values: '1 0x20'}
+      - {series: 'outbox_ready{job="j", instance="s", outbox="no_owner"}', values: '1x20'}
+      - {series: 'outbox_owner{job="j", instance="s", outbox="not_ready"}', values: '0x20'}
+      - {series: 'outbox_ready{job="j", instance="s", outbox="not_ready"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: OutboxWithoutOwner}
+      - eval_time: 15m
+        alertname: OutboxWithoutOwner
+        exp_alerts:
+          - exp_labels: {severity: page, job: j, outbox: no_owner}
+            exp_annotations: {summary: "no_owner: No relay of j has owned the outbox for two minutes"}
+      - {eval_time: 15m, alertname: OutboxBulkStalled}

@@ -19,24 +19,22 @@ type Gauges struct {
 	KeysHeldByDead              int64                  // number of ordering keys whose events wait for a DEAD event
 }
 
-// ReadGauges reads the metrics. It takes a few milliseconds, or up to about a hundred if very many events wait. Held events are counted by
-// Sweep, so their part is as old as its last pass.
+const (
+	// ReadGauges counts up to maxCountedEvents events for each value of waits_for, and estimates the rest.
+	maxCountedEvents = 20_000
+	// ReadGauges looks at up to maxCountedKeys ordering keys that have held events.
+	maxCountedKeys = 5000
+)
+
+// ReadGauges reads the metrics. It takes a few milliseconds, or up to a few hundred if very many events wait.
 func (s *Scanner) ReadGauges(ctx context.Context) (g Gauges, err error) {
-	var published int64
-	args := namedArgs{"max_counted": s.maxCounted}
-	err = s.query(ctx, s.statements.Gauges, args, func(rows pgx.Rows) error {
-		if !rows.Next() {
-			return rows.Err()
-		}
-		return rows.Scan(columns{
-			"events": &g.Events, "published": &published,
-			"oldest_pending_age": &g.OldestPendingAgeSeconds, "oldest_transaction_age": &g.OldestTransactionAgeSeconds,
-			"oldest_bulk_age": &g.OldestBulkAgeSeconds, "oldest_pause_age": &g.OldestPauseAgeSeconds,
-		}.targets(rows)...)
+	args := pgx.StrictNamedArgs{"max_counted": maxCountedEvents, "max_keys": maxCountedKeys}
+	err = s.query(ctx, s.statements.Gauges, args, func(rows pgx.Rows) (err error) {
+		g, err = pgx.CollectOneRow(rows, pgx.RowToStructByName[Gauges])
+		return err
 	})
 	if err != nil {
 		return g, fmt.Errorf("counting events for monitoring: %w", err)
 	}
-	g.Events[event.Published] = published
 	return g, nil
 }

@@ -73,17 +73,14 @@ func TestCancelReadsTheClockUnderTheLock(t *testing.T) {
 	}
 }
 
-func TestCancelReleasesTheNextEventsOfItsKey(t *testing.T) {
+func TestCancelledEventNoLongerHoldsItsKey(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)
-	exec(t, conn, `select outbox.enqueue('a', '1', 'e', '{}', ordering_key => 'k') from generate_series(1, 3);
-		update outbox.events set waits_for = 'time', available_at = now() + interval '1 day' where sequence < 3;
-		update outbox.events set waits_for = 'key', waits_on = 'k', held_from = 'relay' where sequence = 3`)
-	for i, want := range []string{"key", "claim"} {
-		exec(t, conn, "select outbox.cancel(id) from outbox.events where sequence = $1", i+1)
-		if got := one[string](t, conn, "select waits_for from outbox.events where sequence = 3"); got != want {
-			t.Errorf("after event %d was cancelled, the last one waits for %s, want %s", i+1, got, want)
-		}
+	exec(t, conn, `select outbox.enqueue('a', '1', 'e', '{}', ordering_key => 'k');
+		update outbox.events set waits_for = 'schedule', holds_key = true, available_at = now() + interval '1 day'`)
+	exec(t, conn, "select outbox.cancel(id) from outbox.events")
+	if one[bool](t, conn, "select holds_key from outbox.events") {
+		t.Error("the event still holds its key")
 	}
 }
 

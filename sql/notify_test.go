@@ -132,7 +132,7 @@ func TestTriggerNeitherFailsNorBlocksACommit(t *testing.T) {
 func TestOutboxOfAnEarlierBuildIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)
-	exec(t, conn, "alter table outbox.events add rang boolean")
+	exec(t, conn, "alter table outbox.events add lease_expiries integer")
 	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "create a new outbox") {
 		t.Error(err)
 	}

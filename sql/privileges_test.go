@@ -77,12 +77,9 @@ do $$ declare
   ids pg_catalog.uuid[];
 begin
   ids := array(select outbox.enqueue('order', '1', 'order.placed', '{}', ordering_key => key,
-                                     available_at => clock_timestamp() + interval '1 hour' * (n = 1)::int) from generate_series(1, 4) n);
-  update outbox.events set ordered_from = null where id = ids[1]; -- as if it were due in a moment
+                                     available_at => clock_timestamp() + interval '1 hour' * (n = 1)::int) from generate_series(1, 2) n);
   assert outbox.cancel(ids[1]) = 'cancelled';
   update outbox.events set status = 'DEAD' where id = ids[2];
-  perform outbox.triage(array(select ctid from outbox.events where id = ids[3]), array[1], 100::bigint, 100::bigint);
-  assert (select waits_for from outbox.events where id = ids[3]) = 'key';
   assert (select done from outbox.redeliver(ids[2:2], why));
   assert (select done from outbox.discard(ids[2:2], why));
   assert outbox.pause(key, why) and outbox.resume(key, why);
@@ -98,8 +95,7 @@ func TestTemporaryTypesOfACallerDoNotRunAsTheOwner(t *testing.T) {
 	exec(t, conn, "begin; set local track_functions = 'pl'")
 	exec(t, conn, allCalls)
 	const uncalled = `select coalesce(string_agg(proname, ', '), '') from pg_proc p join pg_language l on l.oid = prolang
-		where pronamespace = 'outbox'::pg_catalog.regnamespace and lanname = 'plpgsql' and pg_stat_get_xact_function_calls(p.oid) is null
-		  and proname <> 'fail_unchanged' -- it only raises`
+		where pronamespace = 'outbox'::pg_catalog.regnamespace and lanname = 'plpgsql' and pg_stat_get_xact_function_calls(p.oid) is null`
 	if names := one[string](t, conn, uncalled); names != "" {
 		t.Errorf("allCalls has to call these functions: %s", names)
 	}

@@ -69,15 +69,13 @@ var ForDatabase = sync.OnceValue(func() *DatabaseStatements {
 type OperatorStatements struct {
 	Enqueue            string
 	ListEvents         string
-	ListUnpublished    string
 	ListHeld           string
 	HasNonV7Ids        string
 	Preview            string
 	CountFollowing     string
 	RedeliveryWarnings string
 	ShowEvent          string
-	ShowWaiting        string
-	FindRefusal        string
+	ShowOwner          string
 	Redeliver          string
 	Discard            string
 	Pause              string
@@ -88,7 +86,6 @@ type OperatorStatements struct {
 	CountFailures      string
 	ListAudit          string
 	Status             string
-	Counts             string
 	Relays             string
 }
 

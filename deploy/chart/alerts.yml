@@ -23,8 +23,10 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}{{ $value | humanize }} events wait on {{ $labels.instance }}, and more are added than published"
-      - alert: OutboxBulkStalled
-        expr: outbox_oldest_bulk_age_seconds > 600 unless on(instance, outbox) increase(outbox_events_claimed_total{reason="bulk"}[10m]) > 0
+      - alert: OutboxBulkStalled # a relay that stands by claims nothing
+        expr: >-
+          outbox_oldest_bulk_age_seconds > 600
+          unless on(instance, outbox) (increase(outbox_events_claimed_total{reason="bulk"}[10m]) > 0 or outbox_owner == 0)
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -74,6 +76,12 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}{{ $labels.instance }} could not relay its events for two minutes"
+      - alert: OutboxWithoutOwner # although a relay is ready; the alerts above report relays that are not
+        expr: max by (job, outbox) (outbox_owner) == 0 and max by (job, outbox) (outbox_ready) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}No relay of {{ $labels.job }} has owned the outbox for two minutes"
       - alert: OutboxListenerAway
         expr: outbox_listener_connected == 0
         for: 5m

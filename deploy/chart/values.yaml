@@ -28,7 +28,7 @@ migration:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 
-# The relays share the table, so one can replace another at any time.
+# One relay owns the outbox. The others stand by, and one of them takes over within seconds.
 replicas: 2
 
 # By default, the image must be on the nodes already. If it is in a registry, set `repository`, such as registry.example.com/outbox-relay.

@@ -78,6 +78,8 @@ type PreviewGroup struct {
 	Count  int64        `json:"count"`
 	Oldest time.Time    `json:"oldest"`
 	Newest time.Time    `json:"newest"`
+	// RedeliverablePending is the number of PENDING events that a redelivery sends: they wait for their destination, or are never due.
+	RedeliverablePending int64 `json:"-"`
 }
 
 const (
@@ -93,7 +95,7 @@ const (
 	maxLaterEvents = 100_000
 )
 
-// Events with these statuses can be redelivered or discarded. Preview warns if events with other statuses are selected.
+// Events with these statuses can be redelivered or discarded. Preview warns if other events are selected, except PreviewGroup.RedeliverablePending.
 var (
 	redeliverableStatuses = []event.Status{event.Published, event.Failed, event.Dead}
 	discardableStatuses   = []event.Status{event.Pending, event.Failed, event.Dead}
@@ -128,12 +130,13 @@ func (o *Outbox) Preview(ctx context.Context, s Selection, isRedelivery bool, qu
 		changeableStatuses = redeliverableStatuses
 	}
 	for _, g := range p.Groups {
-		if slices.Contains(changeableStatuses, g.Status) {
+		unchanged := g.Count - g.RedeliverablePending
+		if slices.Contains(changeableStatuses, g.Status) || unchanged == 0 {
 			continue
 		}
-		warning := fmt.Sprintf("%d of type %s would stay as they are: %s", g.Count, g.Type, g.Status)
+		warning := fmt.Sprintf("%d of type %s would stay as they are: %s", unchanged, g.Type, g.Status)
 		if g.Status == event.Pending {
-			warning += " (but those whose available_at is infinity would be sent)"
+			warning += ", and they do not wait for their destination"
 		}
 		p.Warnings = append(p.Warnings, warning)
 	}
@@ -146,15 +149,11 @@ func (o *Outbox) countSelected(ctx context.Context, s Selection) (*Preview, erro
 	if err != nil {
 		return nil, err
 	}
-	lowest, highest := s.Filter.idRange(hasNonV7IDs)
-	var ids any
+	args := s.Filter.matchingArgs(hasNonV7IDs)
+	args["event_ids"], args["max_groups"] = nil, batchSize
 	if s.IDs != nil {
-		ids = uuidTexts(s.IDs)
+		args["event_ids"] = uuidTexts(s.IDs)
 	}
-	args := s.Filter.addArgs(pgx.StrictNamedArgs{
-		"unpublished_only": ids == nil && s.Filter.unpublishedOnly(), "event_ids": ids, "max_groups": batchSize,
-		"lowest_id": lowest.String(), "highest_id": highest.String(),
-	})
 	type groupRow struct {
 		PreviewGroup
 		TotalCount               int64

@@ -119,7 +119,7 @@ func (b *bench) check(statement string, want map[event.Status]string) {
 func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	dead := b.event("DEAD", "attempts", "20", "lease_expiries", "2", "last_error", "'no queue'",
+	dead := b.event("DEAD", "attempts", "20", "takeovers", "2", "last_error", "'no queue'",
 		"timeline", `'[{"n": 7, "at": "2026-01-01T00:00:00Z", "outcome": "returned"}]'`)
 	sent := b.event("PUBLISHED", "claim_id", "gen_random_uuid()")
 	listener := b.connect()
@@ -134,7 +134,7 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 		t.Errorf("the notification: %v, %v", n, err)
 	}
 	for _, id := range []uuid.UUID{dead, sent} {
-		got := one[string](b, `select concat_ws(' ', status, attempts, lease_expiries, redeliveries, published_at, claim_id,
+		got := one[string](b, `select concat_ws(' ', status, attempts, takeovers, redeliveries, published_at, claim_id,
 			available_at > created_at and available_at <= clock_timestamp()) from events where id = $1`, id)
 		if got != "PENDING 0 0 1 t" {
 			t.Errorf("%s", got)

@@ -48,7 +48,7 @@ var wakeTexts = map[string]string{
 	"notify":    "a notification, which woke a relay",
 	"scan":      "the scan, which comes every --scan-interval",
 	"due":       "a relay that looked when it was due",
-	"start":     "a relay that had just started",
+	"start":     "a relay that had just started or taken over the outbox",
 	"reconnect": "a relay that had just reconnected to PostgreSQL or RabbitMQ",
 	"poll":      "a relay that polled, because its listener was not connected",
 	"backlog":   "a relay that had more events than it could send at once",
@@ -60,6 +60,9 @@ func (d *Detail) explainLateClaim() string {
 	if d.failedBefore() {
 		return "earlier attempts failed or were handed back: see the timeline"
 	}
+	if d.Takeovers > 0 {
+		return "a relay had claimed it before, and then died or lost the outbox"
+	}
 	if d.HeldAt != nil {
 		return "it waited for an earlier event with the same ordering key"
 	}
@@ -69,7 +72,7 @@ func (d *Detail) explainLateClaim() string {
 	case "scan":
 		return "no notification came: it was switched off or lost, or no relay listened. The relay's log of that time says which"
 	case "start":
-		return "no relay was running, or none had time for it"
+		return "no relay was running, or the one that owned the outbox had died or hung"
 	case "reconnect":
 		return "PostgreSQL or RabbitMQ was away: see the relay's log of that time"
 	case "due":

@@ -46,7 +46,7 @@ const (
 // Failures returns up to limit groups of failed events, the largest first. The Filter of a group selects exactly its events, unless
 // Truncated is true or events have changed since.
 func (o *Outbox) Failures(ctx context.Context, limit int) ([]FailureGroup, error) {
-	args := pgx.StrictNamedArgs{"max_events": maxFailures, "max_searched": maxCountedEvents, "max_groups": maxErrors}
+	args := pgx.StrictNamedArgs{"max_events": maxFailures, "max_counted": maxCountedEvents, "max_groups": maxErrors}
 	groups, err := query(ctx, o, o.sql.CountFailures, args, scanFailures)
 	if err != nil {
 		return nil, fmt.Errorf("reading failed events: %w", o.explain(ctx, err))
@@ -167,7 +167,8 @@ func remedy(outcome string, status event.Status, lastError string) string {
 	var firstStep string
 	switch outcome {
 	case event.Nacked.String():
-		return "Find the queue that is full, has no leader or has failed, and start its consumers or repair it." + afterOutage
+		return "Find the queue that is full, has no leader or has failed, and start its consumers or repair it." + afterOutage +
+			" If only some of them go to that queue, redeliver the others, which sends them at once."
 	case event.Unsent.String(), event.Unknown.String():
 		return "Check that RabbitMQ is running, and that the relay can connect to it." + afterOutage
 	case event.Unsendable.String():
@@ -186,8 +187,8 @@ func remedy(outcome string, status event.Status, lastError string) string {
 			"destination=QUEUE routing_key=%s.", exchange, routingKey)
 	case event.ClosedChannel.String():
 		firstStep = "Create the exchange, or give the relay's user the permission that the error names."
-	case "lease_expired":
-		firstStep = "A relay died or was stopped while it was sending these events, so look for the cause in its log."
+	case "taken_over":
+		firstStep = "One relay after another died or hung while it was sending these events, so look for the cause in their logs."
 	default:
 		firstStep = "Correct the cause that the error names."
 	}

@@ -138,7 +138,7 @@ func TestFailuresThatOverlap(t *testing.T) {
 	b.failure("DEAD", "refused", "no permission for this")
 	b.failure("DEAD", "refused", "there is no such exchange")
 	for i := range 10 {
-		b.failure("DEAD", "lease_expired", fmt.Sprintf("the relay died (claim %s)", uuid.New()))
+		b.failure("DEAD", "taken_over", fmt.Sprintf("the relay died (claim %s)", uuid.New()))
 		b.failure("DEAD", "impossible", fmt.Sprintf("its payload has 1%d bytes", i))
 	}
 	causes := map[string]int{}

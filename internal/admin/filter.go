@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -27,13 +26,15 @@ type Filter struct {
 	createdBefore time.Time // excludes events that were inserted after the user made the selection; zero means no limit
 }
 
-// addArgs adds the parameters of sql/fragment/filter.sql to args, and returns args. Fields that are not set become NULL.
-func (f *Filter) addArgs(args pgx.StrictNamedArgs) pgx.StrictNamedArgs {
+// matchingArgs returns the parameters of sql/fragment/matching.sql that select all events of the filter, in any order. Fields that are not set
+// become NULL.
+func (f *Filter) matchingArgs(hasNonV7IDs bool) pgx.StrictNamedArgs {
+	lowest, highest := f.idRange(hasNonV7IDs)
 	until := f.Until
 	if !f.createdBefore.IsZero() && (until.IsZero() || f.createdBefore.Before(until)) {
 		until = f.createdBefore
 	}
-	maps.Copy(args, pgx.StrictNamedArgs{
+	return pgx.StrictNamedArgs{
 		"statuses":       f.statusTexts(),
 		"event_type":     nullIfEmpty(f.EventType),
 		"aggregate_type": nullIfEmpty(f.AggregateType),
@@ -43,8 +44,10 @@ func (f *Filter) addArgs(args pgx.StrictNamedArgs) pgx.StrictNamedArgs {
 		"error":          nullIfEmpty(f.Error),
 		"since":          pgtype.Timestamptz{Time: f.Since, Valid: !f.Since.IsZero()},
 		"until":          pgtype.Timestamptz{Time: until, Valid: !until.IsZero()},
-	})
-	return args
+
+		"unpublished_only": f.unpublishedOnly(), "lowest_id": lowest.String(), "highest_id": highest.String(),
+		"newest_first": nil, "max_events": nil, "after_id": nil, "after_sequence": nil,
+	}
 }
 
 // statusTexts returns f.Statuses as strings. If there are none, it returns nil, which becomes NULL.

@@ -26,7 +26,7 @@ type FilterParams struct {
 // Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the
 // timeline of an event, such as redelivered, and noOutcome.
 var Outcomes = []string{
-	"nacked", "returned", "refused", "impossible", "unknown", "unsent", "lease_expired", "redelivered", "discarded", noOutcome,
+	"nacked", "returned", "refused", "impossible", "unknown", "unsent", "taken_over", "redelivered", "discarded", noOutcome,
 }
 
 // noOutcome selects events whose timeline is empty.

@@ -72,8 +72,8 @@ func TestListHeld(t *testing.T) {
 	if list := b.listHeld(1); len(list.Keys) != 1 || !list.More {
 		t.Errorf("limited: %+v", list)
 	}
-	// With --after-dead=continue no event waits for a DEAD one. Relays mark it as skipped.
-	b.exec("update events set skipped = true where id = $1", dead)
+	// With --after-dead=continue no event waits for a DEAD one.
+	b.exec("update events set holds_key = false where id = $1", dead)
 	if list := b.listHeld(2); len(list.Keys) != 1 || list.Keys[0].EventID != retried {
 		t.Errorf("DEAD events are finished: %+v", list)
 	}
@@ -84,8 +84,8 @@ func TestManyEventsWaitForOneKey(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.ordered("a", "DEAD")
-	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, held_at)
-		select 'a', '1', 't', '{}', 'a', 'key', 'a', now() from generate_series(1, 30000)`)
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, holds_key)
+		select 'a', '1', 't', '{}', 'a', 'key', 'a', true from generate_series(1, 30000)`)
 	b.ordered("b", "DEAD")
 	b.held("b")
 	reads := func() int {
@@ -132,7 +132,7 @@ func TestShowSaysForWhichEventAnotherWaits(t *testing.T) {
 	b.exec("update events set status = 'PUBLISHING', available_at = created_at where id = $1", first)
 	check(second, "is PUBLISHING")
 	b.exec("update events set status = 'PUBLISHED', published_at = now() where id = $1", first)
-	check(second, "all earlier events with the same ordering key are finished")
+	check(second, "is the next of its ordering key")
 	check(third, "PENDING: waits for event "+second.String())
 	if d := show(b.ordered("k", "PENDING", "available_at", "now() + interval '90 minutes'")); !strings.Contains(d.WhatNext, "will be sent in 1h") {
 		t.Errorf("scheduled: %s", d.WhatNext)
@@ -142,10 +142,10 @@ func TestShowSaysForWhichEventAnotherWaits(t *testing.T) {
 func TestHeldEventsAreNotRedelivered(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	ids := []uuid.UUID{b.ordered("k", "DEAD"), b.held("k"), b.ordered("k", "FAILED", "waits_for", "'key'", "waits_on", "'k'", "held_at", "now()")}
+	ids := []uuid.UUID{b.ordered("k", "DEAD"), b.held("k")}
 	const refused = "it waits for an earlier event with the same ordering key, and will be sent after that one"
 	got := errorTexts(b.redeliver(Selection{IDs: ids}, ChangeOptions{Reason: "why"}))
-	if got[0] != "done" || got[1] != refused || got[2] != refused {
+	if got[0] != "done" || got[1] != refused {
 		t.Errorf("%q", got)
 	}
 }
@@ -182,26 +182,28 @@ func TestPreviewCountsWhatFollows(t *testing.T) {
 	}
 }
 
-// If a discard of many events released one of them, a relay could send it before the next transaction.
+// If a selected event became the first of its key during a discard of many, the relay could send it before the next transaction.
 func TestDiscardReleasesNoSelectedEvent(t *testing.T) {
 	t.Parallel()
 	for _, held := range []int{batchSize + 10, maxPinnedEvents + 10} { // selected by their ids, and by the filter
 		b := newBench(t)
 		b.ordered("k", "DEAD")
-		b.exec(`insert into events (id, aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on)
-			select gen_random_uuid(), 'a', '1', 't', '{}', 'k', 'key', 'k' from generate_series(1, $1)`, held)
+		b.exec(`insert into events (id, aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, holds_key)
+			select gen_random_uuid(), 'a', '1', 't', '{}', 'k', 'key', 'k', true from generate_series(1, $1)`, held)
 		s, err := b.Select(t.Context(), FilterParams{Status: []string{"PENDING", "DEAD", "PUBLISHED"}}, false)
 		if err != nil {
 			t.Fatal(err)
 		}
 		later := b.held("k")
+		const first = "select id from events where holds_key order by sequence limit 1"
+		dead := one[uuid.UUID](b, first)
 		err = b.Discard(t.Context(), s, ChangeOptions{Reason: "why"}, func([]ChangeResult) {
-			if n := one[int](b, "select count(*) from events where waits_for = 'claim' and id <> $1", later); n > 0 {
-				t.Fatalf("%d of %d selected events were released", n, held)
+			if id := one[uuid.UUID](b, first); id != dead && id != later {
+				t.Fatalf("one of %d selected events is the first of its key", held)
 			}
 		})
-		if got := one[string](b, "select waits_for from events where id = $1", later); err != nil || got != "claim" {
-			t.Errorf("the next event waits for: %s, %v", got, err)
+		if id := one[uuid.UUID](b, first); err != nil || id != later {
+			t.Errorf("the first event of the key is %s, %v; want %s", id, err, later)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -19,7 +20,7 @@ type Event struct {
 	Sequence      int64        `json:"sequence"`
 	Status        event.Status `json:"status"`
 	WaitsFor      string       `json:"waits_for"` // such as relay, time or key; if PUBLISHING, the value before the claim
-	WaitsOn       *string      `json:"waits_on"`  // the destination, ordering key or paused type that the event waits for; otherwise null
+	WaitsOn       *string      `json:"waits_on"`  // the ordering key, or the paused or rejected type, that the event waits for; otherwise null
 	Type          string       `json:"event_type"`
 	AggregateType string       `json:"aggregate_type"`
 	AggregateID   string       `json:"aggregate_id"`
@@ -62,26 +63,23 @@ var ErrCursor = errors.New("the cursor does not belong to this list: repeat the 
 // sequence number if the filter excludes PUBLISHED events. If only few of many PUBLISHED events match, List is slow, because it reads all
 // of them.
 func (o *Outbox) List(ctx context.Context, f Filter, p PageRequest) (*EventPage, error) {
-	statement, prefix := o.sql.ListEvents, idPrefix
+	prefix, cursorParam := idPrefix, "after_id"
 	if f.unpublishedOnly() {
-		statement, prefix = o.sql.ListUnpublished, sequencePrefix
+		prefix, cursorParam = sequencePrefix, "after_sequence"
 	}
 	after, err := parseCursor(prefix, p.After)
 	if err != nil {
 		return nil, err
 	}
-	args := f.addArgs(pgx.StrictNamedArgs{"newest_first": !p.OldestFirst, "max_events": p.Limit + 1})
 	list := &EventPage{}
-	if f.unpublishedOnly() {
-		args["after_sequence"] = after
-	} else {
+	if !f.unpublishedOnly() {
 		if list.Unordered, err = o.hasNonV7IDs(ctx); err != nil {
 			return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 		}
-		lowest, highest := f.idRange(list.Unordered)
-		args["after_id"], args["lowest_id"], args["highest_id"] = after, lowest.String(), highest.String()
 	}
-	list.Events, err = query(ctx, o, statement, args, pgx.RowToStructByName[Event])
+	args := f.matchingArgs(list.Unordered)
+	args["newest_first"], args["max_events"], args[cursorParam] = !p.OldestFirst, p.Limit+1, after
+	list.Events, err = query(ctx, o, o.sql.ListEvents, args, pgx.RowToStructByName[Event])
 	if err != nil {
 		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
@@ -120,12 +118,23 @@ func parseCursor(prefix, cursor string) (any, error) {
 // IsHeld reports whether the event waits for an earlier one with the same ordering key.
 func (e *Event) IsHeld() bool { return e.WaitsFor == "key" }
 
+// WaitsForDestination reports whether the event waits until RabbitMQ accepts events of its type again, for example because a queue is full.
+func (e *Event) WaitsForDestination() bool {
+	return e.Status == event.Pending && e.WaitsFor == "destination"
+}
+
+// CanBeRedelivered reports whether the SQL function redeliver accepts the event.
+func (e *Event) CanBeRedelivered() bool {
+	isNeverDue := e.Status == event.Pending && e.AvailableAt == nil && !e.IsHeld() && e.WaitsFor != "resume"
+	return slices.Contains(redeliverableStatuses, e.Status) || e.WaitsForDestination() || isNeverDue
+}
+
 // DescribeWaitsFor returns what the event waits for, such as "an operator".
 func (e *Event) DescribeWaitsFor() string {
 	switch {
 	case e.Status == event.Publishing:
 		return "the outcome of its attempt"
-	case e.WaitsFor == "relay", e.WaitsFor == "claim":
+	case e.WaitsFor == "relay":
 		return "a relay"
 	case e.WaitsFor == "capacity":
 		return "capacity that live events leave"
@@ -133,8 +142,8 @@ func (e *Event) DescribeWaitsFor() string {
 		return "the end of a pause"
 	case e.WaitsFor == "time", e.WaitsFor == "schedule":
 		return "its time (available_at)"
-	case e.WaitsFor == "destination" && e.WaitsOn != nil:
-		return "its destination to accept messages: " + *e.WaitsOn
+	case e.WaitsForDestination():
+		return "RabbitMQ to accept events of its type again"
 	case e.IsHeld():
 		return "earlier events with its ordering key"
 	case e.WaitsFor == "operator":

@@ -86,6 +86,9 @@ func (b *bench) event(status string, columnsAndValues ...string) uuid.UUID {
 	for i := 0; i < len(columnsAndValues); i += 2 {
 		has[columnsAndValues[i]] = columnsAndValues[i+1]
 	}
+	if has["ordering_key"] != "" && has["waits_for"] != "" && has["waits_for"] != "'nothing'" {
+		has["holds_key"] = "true"
+	}
 	columns := slices.Sorted(maps.Keys(has))
 	values := make([]string, len(columns))
 	for i, column := range columns {

@@ -88,7 +88,7 @@ func (o *Outbox) Pauses(ctx context.Context) ([]Pause, error) {
 	return pauses, nil
 }
 
-// readPauses sets d.Pauses. Call readWaits first.
+// readPauses sets d.Pauses.
 func (d *Detail) readPauses(ctx context.Context, o *Outbox) error {
 	d.Pauses = []Pause{}
 	if d.Status != event.Pending && d.Status != event.Failed {

@@ -120,3 +120,45 @@ func TestEventThatARelayWorksOnIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// rejected inserts an event that waits for its destination.
+func (b *bench) rejected(columnsAndValues ...string) uuid.UUID {
+	b.tb.Helper()
+	return b.event("PENDING", append(columnsAndValues, "waits_for", "'destination'", "waits_on", "'order.placed'",
+		"timeline", `'[{"n": 1, "outcome": "nacked"}]'`)...)
+}
+
+func TestEventsThatWaitForTheirDestinationAreRedelivered(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.rejected()
+	b.rejected()
+	b.rejected("aggregate_id", "'other'")
+	b.event("PENDING")
+	preview := func(params FilterParams) (Selection, *Preview) {
+		t.Helper()
+		s, err := b.Select(t.Context(), params, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := b.Preview(t.Context(), s, true, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s, p
+	}
+	_, p := preview(FilterParams{Status: []string{"PENDING"}})
+	if p.Count != 4 || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "1 of type order.placed would stay as they are") {
+		t.Errorf("with a new event: %+v", p)
+	}
+	s, p := preview(FilterParams{Status: []string{"PENDING"}, Outcome: "nacked", AggregateID: "1"})
+	if p.Count != 2 || len(p.Warnings) != 0 {
+		t.Errorf("only rejected events: %+v", p)
+	}
+	if got := errorTexts(b.redeliver(s, ChangeOptions{Reason: "their queue has room"})); !slices.Equal(got, []string{"done", "done"}) {
+		t.Errorf("%q", got)
+	}
+	if got := one[string](b, "select string_agg(waits_for, ' ' order by sequence) from events"); got != "time time destination relay" {
+		t.Errorf("the events wait for: %s", got)
+	}
+}

@@ -116,19 +116,15 @@ func (d *Directory) readDatabase(ctx context.Context, db sql.Database, summaries
 
 // read reads the parts of the status that a summary needs, which is much cheaper than ReadStatus.
 func (s *Summary) read(ctx context.Context, db sql.Database) error {
-	statements, err := sql.ForSummary(s.Schema)
+	o, err := New(db, s.Schema)
 	if err != nil {
 		return err
 	}
-	o := &Outbox{db: db, schema: s.Schema, sql: &sql.OperatorStatements{Counts: statements.Counts, ListPauses: statements.ListPauses}}
-	var status Status
-	if err := status.readCounts(ctx, o, maxCountedEvents/10); err != nil {
-		return fmt.Errorf("counting events: %w", o.explain(ctx, err))
-	}
-	if status.Pauses, err = o.Pauses(ctx); err != nil {
+	status, err := o.readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
+	if err != nil {
 		return err
 	}
-	s.SetCounts(&status)
+	s.SetCounts(status)
 	return nil
 }
 

@@ -26,7 +26,7 @@ type Detail struct {
 	Payload        Payload         `json:"payload"`
 	ClaimID        *string         `json:"claim_id"`           // id of the current claim, or of the claim that published the event
 	ClaimExpiresAt *time.Time      `json:"claim_expires_at"`   // when the lease of a PUBLISHING event ends
-	LeaseExpiries  int             `json:"lease_expiries"`     // number of attempts during which the relay died or was stopped
+	Takeovers      int             `json:"takeovers"`          // how many relays in a row have lost the outbox while they had claimed the event
 	DueAt          *time.Time      `json:"due_at"`             // for a scheduled or redelivered event, when it became due; otherwise null
 	ClaimedAt      *time.Time      `json:"claimed_at"`         // when the event was last claimed
 	FirstPublished *time.Time      `json:"first_published_at"` // first published_at, if the event was redelivered since; otherwise null
@@ -37,20 +37,11 @@ type Detail struct {
 	Pauses         []Pause         `json:"pauses"`             // the pauses that stop this event, or the one that it waits for
 	WaitingEvents  int             `json:"waiting_events"`     // number of events that wait for this one, at most MaxCountedWaiting
 
-	Timeline       []TimelineEntry `json:"timeline"`              // failed attempts, redeliveries and the discard, the oldest first
-	DroppedEntries int             `json:"timeline_dropped"`      // number of old entries that were dropped to limit the timeline's length
-	Now            time.Time       `json:"now"`                   // the time of the database's clock
-	DueIn          *float64        `json:"due_in_seconds"`        // seconds until available_at; negative if that has passed
-	LeaseEndsIn    *float64        `json:"lease_ends_in_seconds"` // seconds until claim_expires_at
-	Refusal        *Refusal        `json:"refusal"`               // PostgreSQL's error when a relay tried to read or change the event; or null
-	WhatNext       string          `json:"what_next"`             // says what will happen to the event, and what an operator can do
-}
-
-// Refusal is an error that PostgreSQL returned to a relay because of one event, for example because a trigger forbids to change it.
-type Refusal struct {
-	Relay string `json:"relay"`
-	While string `json:"while"` // what the relay was doing, such as "claiming"
-	Error string `json:"error"` // PostgreSQL's message
+	Timeline       []TimelineEntry `json:"timeline"`         // failed attempts, redeliveries and the discard, the oldest first
+	DroppedEntries int             `json:"timeline_dropped"` // number of old entries that were dropped to limit the timeline's length
+	Now            time.Time       `json:"now"`              // the time of the database's clock
+	DueIn          *float64        `json:"due_in_seconds"`   // seconds until available_at; negative if that has passed
+	WhatNext       string          `json:"what_next"`        // says what will happen to the event, and what an operator can do
 }
 
 // TimelineEntry is a failed attempt, a redelivery or a discard.
@@ -123,7 +114,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 		PayloadJSON  []byte
 		PayloadBytes []byte
 	}
-	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize}
+	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize, "max_counted": MaxCountedWaiting}
 	row, err := queryRow(ctx, o, o.sql.ShowEvent, args, pgx.RowToStructByNameLax[eventRow])
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, &NotFoundError{id}
@@ -136,18 +127,8 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if len(d.Timeline) > 0 {
 		d.DroppedEntries = d.Timeline[0].Number - 1
 	}
-	if err := d.readWaits(ctx, o); err != nil {
-		return nil, err
-	}
 	if err := d.readPauses(ctx, o); err != nil {
 		return nil, err
-	}
-	refusals, err := query(ctx, o, o.sql.FindRefusal, pgx.StrictNamedArgs{"event_id": id.String()}, pgx.RowToAddrOfStructByName[Refusal])
-	if err != nil {
-		return nil, fmt.Errorf("looking for event %s in the reports of relays: %w", id, o.explain(ctx, err))
-	}
-	if len(refusals) > 0 {
-		d.Refusal = refusals[0]
 	}
 	d.WhatNext, d.Delay = d.describeNextStep(), d.measureDelay()
 	return &d, nil
@@ -175,36 +156,34 @@ func (d *Detail) describeNextStep() string {
 	} else if d.Queue != nil {
 		redeliver += " --queue=QUEUE"
 	}
-	if r := d.Refusal; r != nil {
-		return fmt.Sprintf("%s: the database returned an error to relay %s while %s: %s. Fix the cause; the relay tries again by itself, at "+
-			"least once a minute", d.Status, r.Relay, r.While, r.Error)
-	}
 	if len(d.Pauses) > 0 && d.Earlier == nil {
 		return fmt.Sprintf("%s: is not sent, because %s", d.Status, d.describePauses())
 	}
-	if d.IsHeld() {
+	if d.IsHeld() && d.Status == event.Pending {
 		return d.describeWait()
 	}
 	switch d.Status {
 	case event.Pending:
+		if d.WaitsForDestination() {
+			return fmt.Sprintf("PENDING: will be sent when RabbitMQ accepts events of its type again; the relay tries one of them each second. "+
+				"To try this one at once: %s %s --reason WHY", redeliver, d.ID)
+		}
+		if d.WaitsFor == "resume" {
+			return "PENDING: its pause has ended, and it will be sent after the paused events before it"
+		}
 		if d.AvailableAt == nil {
 			return fmt.Sprintf("PENDING, but its available_at is infinity, so it will not be sent by itself. To send it: %s %s --reason WHY", redeliver, d.ID)
 		}
 		if wait := toRoundedDuration(d.DueIn); wait > 0 {
-			if d.WaitsFor == "destination" {
-				return fmt.Sprintf("PENDING: will be sent when its destination accepts messages again, or tried again in %s", wait)
-			}
 			return fmt.Sprintf("PENDING: will be sent in %s", wait)
 		}
 		if d.WaitsFor == "capacity" {
-			return "PENDING: gives way to live events, and will be sent after the bulk, redelivered and resumed events before it"
+			return "PENDING: gives way to live events, and will be sent after the bulk and redelivered events before it"
 		}
 		return "PENDING: will be sent as soon as a relay can"
 	case event.Publishing:
-		if left := toRoundedDuration(d.LeaseEndsIn); left > 0 {
-			return fmt.Sprintf("PUBLISHING: a relay is sending it now; if that relay has died, another takes it over in %s", left)
-		}
-		return "PUBLISHING, but its lease has ended: the next relay that polls takes it over"
+		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it. " +
+			"To see the owner: outbox-relay status"
 	case event.Published:
 		return fmt.Sprintf("PUBLISHED: nothing more happens. To send it again: %s %s --reason WHY", redeliver, d.ID)
 	case event.Failed:

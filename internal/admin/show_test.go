@@ -75,8 +75,10 @@ func TestWhatNext(t *testing.T) {
 		{b.event("PENDING"), "will be sent as soon as"},
 		{b.event("PENDING", "available_at", "now() + interval '90 minutes'"), "will be sent in 1h"},
 		{b.event("PENDING", "available_at", "'infinity'"), "will not be sent by itself. To send it: outbox-relay redeliver "},
-		{b.event("PUBLISHING", "claim_expires_at", "now() + interval '90 minutes'"), "another takes it over in 1h"},
-		{b.event("PUBLISHING", "claim_expires_at", "now()"), "its lease has ended"},
+		{b.rejected(), "accepts events of its type again; the relay tries one of them each second. To try this one at once: outbox-relay redeliver "},
+		{b.event("PENDING", "waits_for", "'resume'", "waits_on", "'order.placed'"), "its pause has ended"},
+		{b.event("PUBLISHING"), "the next owner sends it"},
+		{b.event("PUBLISHING", "waits_for", "'key'", "waits_on", "'k'"), "the next owner sends it"},
 		{b.event("PUBLISHED"), "nothing more happens"},
 		{b.event("FAILED", "available_at", "now() + interval '90 minutes'"), "will be tried again by itself in 1h"},
 		{b.event("FAILED", "available_at", "now() + interval '1 microsecond'"), "tried again as soon as"},
@@ -91,21 +93,5 @@ func TestWhatNext(t *testing.T) {
 		if !strings.Contains(d.WhatNext, test.want) || !strings.HasPrefix(d.WhatNext, string(d.Status)) {
 			t.Errorf("%s; want %s", d.WhatNext, test.want)
 		}
-	}
-}
-
-// Only the relay knows which events the database refuses to change. Show finds them in its report.
-func TestShowTellsWhatTheDatabaseRefuses(t *testing.T) {
-	t.Parallel()
-	b := newBench(t)
-	id := b.event("PUBLISHING")
-	b.exec(`insert into relays (instance, report) values ('host/1', '{}'), ('host/2', '{"refused": null}'),
-		('host/3', jsonb_build_object('refused', jsonb_build_array(jsonb_build_object('event_id', $1::text, 'while', 'marking', 'error', 'no'))))`, id.String())
-	d, err := b.Show(t.Context(), id, MaxServedPayload)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if want := "PUBLISHING: the database returned an error to relay host/3 while marking: no."; !strings.HasPrefix(d.WhatNext, want) {
-		t.Errorf("%s; want %s", d.WhatNext, want)
 	}
 }

@@ -25,19 +25,27 @@ type Status struct {
 	// be sent; for a FAILED event, from when its retry was due. It is null if there is no such event. Paused and bulk events are left out,
 	// and so are those that are held behind them.
 	OldestPendingAgeSeconds *float64 `json:"oldest_pending_age_seconds"`
+	// OldestBulkAgeSeconds is how long the first event that waits for capacity has been due. It is null if there is none.
+	OldestBulkAgeSeconds *float64 `json:"oldest_bulk_age_seconds"`
 	// NextDueSeconds is the time until the next retry or scheduled event is due. It is negative if this event is late, and null if there is
 	// no such event.
 	NextDueSeconds *float64 `json:"next_due_seconds"`
 	// NeverDue is the number of PENDING events that no relay sends, because their available_at is infinity.
 	NeverDue int64 `json:"never_due"`
 	// KeysHeldByDead and KeysHeldByFailed are the numbers of ordering keys whose events wait for a DEAD or a FAILED event.
-	KeysHeldByDead   int64            `json:"ordering_keys_waiting_for_dead"`
-	KeysHeldByFailed int64            `json:"ordering_keys_waiting_for_failed"`
-	Relays           []ConnectedRelay `json:"relays"`
-	Pauses           []Pause          `json:"pauses"`
-	// PausedEvents wait for the end of a pause. BulkEvents are due, and wait for capacity. Each is counted up to maxCountedEvents.
+	KeysHeldByDead   int64 `json:"ordering_keys_waiting_for_dead"`
+	KeysHeldByFailed int64 `json:"ordering_keys_waiting_for_failed"`
+	// Owner is null if no relay owns the outbox, and also if IsHotStandby is true, because only the primary server knows the owner.
+	Owner        *Owner           `json:"owner"`
+	IsHotStandby bool             `json:"database_is_hot_standby"`
+	Relays       []ConnectedRelay `json:"relays"`
+	Pauses       []Pause          `json:"pauses"`
+	// PausedEvents are due, and wait for the end of a pause. BulkEvents are due, and give way to live events.
+	// Each is counted up to maxCountedEvents.
 	PausedEvents int64 `json:"paused_events"`
 	BulkEvents   int64 `json:"bulk_events"`
+	// RejectedEvents wait until RabbitMQ accepts events of their type again.
+	RejectedEvents int64 `json:"events_waiting_for_destination"`
 }
 
 // ConnectedRelay is a relay that is connected to this database and works on this schema.
@@ -45,12 +53,13 @@ type ConnectedRelay struct {
 	Name             string        `json:"name"`                 // host name and process id, as in host/123
 	ConnectedAt      *time.Time    `json:"since"`                // when it connected; null if the current role lacks pg_read_all_stats
 	Sessions         int           `json:"sessions"`             // number of its connections
+	IsOwner          bool          `json:"is_owner"`             // whether it owns the outbox; otherwise it stands by
 	Role             string        `json:"role"`                 // the database role that it logs in as
 	ReportAgeSeconds *float64      `json:"reported_seconds_ago"` // age of Report in seconds; null if there is none yet
 	Report           *event.Report `json:"report"`
 }
 
-// maxCountedEvents is the maximum number of events that ReadStatus counts in each part of counts.sql. During a long outage there may be
+// maxCountedEvents is the maximum number of events that ReadStatus counts for each value of waits_for. During a long outage there may be
 // millions, and then counting them all would take seconds.
 const maxCountedEvents = 500_000
 
@@ -68,9 +77,12 @@ func (s *Status) IsEstimated(status event.Status) bool {
 	return unpublished >= maxCountedEvents
 }
 
-// ReadStatus counts the ordering keys whose events wait for a DEAD or a FAILED event. It checks at most maxCheckedKeys keys, so the counts may
-// be too low.
-const maxCheckedKeys = 5000
+// countLimits are the parameters of sql/statement/status.sql.
+type countLimits struct {
+	events    int // maximum number of events to count for each value of waits_for
+	keys      int // maximum number of ordering keys with held events to look at; if there are more, the numbers of keys are too low
+	tableSize int // size in bytes from which the number of PUBLISHED events is estimated
+}
 
 // ReadStatus reads the status of an outbox. The database role needs SELECT on the tables. If the schema contains no outbox, the error is a
 // *sql.SchemaError.
@@ -87,45 +99,39 @@ func (o *Outbox) readStatus(ctx context.Context) (*Status, error) {
 	if _, err := sql.ReadVersion(ctx, o.db, o.schema); err != nil {
 		return nil, err
 	}
-	args := pgx.StrictNamedArgs{"max_keys": maxCheckedKeys, "max_counted": maxCountedEvents}
-	status, err := queryRow(ctx, o, o.sql.Status, args, pgx.RowToAddrOfStructByNameLax[Status])
+	status, err := o.readCounts(ctx, countLimits{events: maxCountedEvents, keys: 5000, tableSize: 64 << 20})
 	if err != nil {
-		return nil, fmt.Errorf("reading the outbox's status: %w", err)
-	}
-	if err := status.readCounts(ctx, o, maxCountedEvents); err != nil {
-		return nil, fmt.Errorf("counting events: %w", err)
-	}
-	if status.Pauses, err = o.Pauses(ctx); err != nil {
 		return nil, err
 	}
-	status.Relays, err = ConnectedRelays(ctx, o.db, o.schema)
-	return status, err
+	if status.Relays, err = ConnectedRelays(ctx, o.db, o.schema); err != nil {
+		return nil, err
+	}
+	return status, status.readOwner(ctx, o)
 }
 
-// readCounts sets the numbers of events, PublishedIsEstimated and OldestPendingAgeSeconds from the rows of counts.sql.
-func (s *Status) readCounts(ctx context.Context, o *Outbox, maxCounted int) error {
-	s.Events = map[event.Status]int64{}
-	for _, status := range event.Statuses {
-		s.Events[status] = 0
+// readCounts returns a status without the relays and the owner.
+func (o *Outbox) readCounts(ctx context.Context, limits countLimits) (*Status, error) {
+	args := pgx.StrictNamedArgs{"max_counted": limits.events, "max_keys": limits.keys, "max_table_size": limits.tableSize}
+	type statusRow struct {
+		Status
+		ExactPublished *int64
 	}
-	type count struct {
-		Status       event.Status
-		Events       int64
-		OldestAge    *float64
-		IsEstimated  bool
-		Paused, Bulk int64
+	row, err := queryRow(ctx, o, o.sql.Status, args, pgx.RowToStructByNameLax[statusRow])
+	if err != nil {
+		return nil, fmt.Errorf("counting events: %w", o.explain(ctx, err))
 	}
-	counts, err := query(ctx, o, o.sql.Counts, pgx.StrictNamedArgs{"max_counted": maxCounted}, pgx.RowToStructByName[count])
-	for _, c := range counts {
-		s.Events[c.Status] = c.Events
-		s.PausedEvents += c.Paused
-		s.BulkEvents += c.Bulk
-		s.PublishedIsEstimated = s.PublishedIsEstimated || c.IsEstimated
-		if c.OldestAge != nil && (s.OldestPendingAgeSeconds == nil || *c.OldestAge > *s.OldestPendingAgeSeconds) {
-			s.OldestPendingAgeSeconds = c.OldestAge
+	status := &row.Status
+	status.PublishedIsEstimated = row.ExactPublished == nil
+	if row.ExactPublished != nil {
+		status.Events[event.Published] = *row.ExactPublished
+	}
+	for _, name := range event.Statuses {
+		if _, ok := status.Events[name]; !ok {
+			status.Events[name] = 0
 		}
 	}
-	return err
+	status.Pauses, err = o.Pauses(ctx)
+	return status, err
 }
 
 // ConnectedRelays returns the relays that are connected to the database. It finds them by the application_name of their sessions.
@@ -134,7 +140,7 @@ func ConnectedRelays(ctx context.Context, db sql.Database, schema string) ([]Con
 	if err != nil {
 		return nil, err
 	}
-	relays, err := query(ctx, o, o.sql.Relays, nil, pgx.RowToStructByName[ConnectedRelay])
+	relays, err := query(ctx, o, o.sql.Relays, nil, pgx.RowToStructByNameLax[ConnectedRelay])
 	if err != nil {
 		return nil, fmt.Errorf("looking for connected relays: %w", err)
 	}

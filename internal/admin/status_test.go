@@ -2,6 +2,7 @@ package admin
 
 import (
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 func (b *bench) status() *Status {
@@ -58,11 +60,8 @@ func TestCountsAreExactInASmallTable(t *testing.T) {
 		t.Errorf("RabbitMQ has not taken one for three hours: %+v", c)
 	}
 	b.exec("update events set created_at = now() - interval '5 hours' where id = $1", b.held("k"))
-	for _, state := range []string{"held", "released"} {
-		if c := b.status(); *c.OldestPendingAgeSeconds < 5*3600 || *c.OldestPendingAgeSeconds > 6*3600 {
-			t.Errorf("one of five hours ago is %s, but the age is %f s", state, *c.OldestPendingAgeSeconds)
-		}
-		b.exec("select release('{k}', false)")
+	if c := b.status(); *c.OldestPendingAgeSeconds < 5*3600 || *c.OldestPendingAgeSeconds > 6*3600 {
+		t.Errorf("one of five hours ago is held, but the age is %f s", *c.OldestPendingAgeSeconds)
 	}
 }
 
@@ -77,8 +76,8 @@ func TestManyWaitingEventsAreEstimated(t *testing.T) {
 	}
 	b.event("DEAD")
 	b.exec("vacuum analyze events")
-	var s Status
-	if err := s.readCounts(t.Context(), b.Outbox, maxCounted); err != nil {
+	s, err := b.readCounts(t.Context(), countLimits{events: maxCounted})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if n := s.Events[event.Pending]; n < 2*many*9/10 || n > 2*many*11/10 || s.Events[event.Dead] != 1 {
@@ -129,9 +128,6 @@ func TestOrderingKeysThatWait(t *testing.T) {
 	b := newBench(t)
 	check := func(relay *scanner.Scanner, dead, failed, gauge int64) {
 		t.Helper()
-		if _, more, err := relay.Sweep(t.Context()); err != nil || more { // it counts the keys for the gauge
-			t.Fatal(more, err)
-		}
 		g, err := relay.ReadGauges(t.Context())
 		if st := b.status(); err != nil || st.KeysHeldByDead != dead || st.KeysHeldByFailed != failed || g.KeysHeldByDead != gauge {
 			t.Errorf("%d keys wait for a DEAD event, %d for a FAILED one, gauge %d, %v; want %d, %d, %d", st.KeysHeldByDead, st.KeysHeldByFailed,
@@ -148,6 +144,59 @@ func TestOrderingKeysThatWait(t *testing.T) {
 		b.held(key)
 	}
 	check(relay, 2, 1, 2)
-	b.exec("select release('{1,2,4}', skip_dead => true)") // as a relay with --after-dead=continue does
+	b.exec("update events set holds_key = false where status = 'DEAD'") // as a relay with --after-dead=continue does
 	check(relay, 0, 1, 0)
+}
+
+// While the whole outbox is paused the relay claims nothing, so events stay where they are.
+func TestEventsOfAPausedOutboxAreNotLate(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.event("PENDING")
+	b.event("PENDING", "bulk", "true")
+	b.rejected()
+	b.ordered("k", "FAILED", "available_at", "now() - interval '1 hour'")
+	b.held("k")
+	b.event("PENDING", "available_at", "'infinity'")
+	b.event("DEAD")
+	b.exec("select pause(null, 'why')")
+	s := b.status()
+	if s.PausedEvents != 5 || s.BulkEvents+s.RejectedEvents != 0 || s.NeverDue != 1 ||
+		s.OldestPendingAgeSeconds != nil || s.OldestBulkAgeSeconds != nil || s.NextDueSeconds != nil {
+		t.Errorf("paused: %+v", s)
+	}
+	b.exec("select resume(null, 'why')")
+	s = b.status()
+	if s.PausedEvents != 0 || s.BulkEvents != 1 || s.RejectedEvents != 1 ||
+		s.OldestPendingAgeSeconds == nil || s.OldestBulkAgeSeconds == nil || s.NextDueSeconds == nil || *s.NextDueSeconds > -3600 {
+		t.Errorf("resumed: %+v", s)
+	}
+}
+
+func TestStatusNamesTheOwner(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	check := func(wantProblem string) *Status {
+		t.Helper()
+		s := b.status()
+		if text, _ := s.OwnerProblem(); !strings.HasPrefix(text, wantProblem) || wantProblem == "" && text != "" {
+			t.Errorf("problem %q, want %q", text, wantProblem)
+		}
+		return s
+	}
+	check("") // no relay is connected
+	for _, name := range []string{"host/1", "host/2"} {
+		if _, err := b.connect().Exec(t.Context(), "select set_config('application_name', $1, false)", sql.ApplicationName(b.schema, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check("no relay owns the outbox")
+	const promise = "select setval('heartbeat', (extract(epoch from now() + $1::text::interval) * 1000)::bigint)"
+	b.exec("insert into owner (term, instance, since) values (7, 'host/2', now() - interval '1 day')")
+	b.exec(promise, "1 hour")
+	if s := check(""); s.Owner.Name != "host/2" || time.Since(s.Owner.Since) < 23*time.Hour || s.Relays[0].IsOwner || !s.Relays[1].IsOwner {
+		t.Errorf("%+v, %+v", s.Owner, s.Relays)
+	}
+	b.exec(promise, "-2 hours")
+	check("the heartbeat of the owner host/2 is overdue by 2h")
 }

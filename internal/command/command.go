@@ -30,7 +30,7 @@ type CLI struct {
 	List    ListCommand    `cmd:"" help:"List events, for example those that are waiting, FAILED or DEAD."`
 	Show    ShowCommand    `cmd:"" help:"Show everything about one event: its data, its failed attempts, and what will happen next."`
 
-	Redeliver RedeliverCommand `cmd:"" help:"Send events again, with the same ids."`
+	Redeliver RedeliverCommand `cmd:"" help:"Send events again, with the same ids; or send those at once that wait for their destination."`
 	Discard   DiscardCommand   `cmd:"" help:"Give up events, so that they are never sent."`
 	Pause     PauseCommand     `cmd:"" help:"Stop sending the events of one type, or all events, until resume."`
 	Resume    ResumeCommand    `cmd:"" help:"End a pause."`

@@ -18,7 +18,7 @@ type Filter struct {
 	AggregateType string   `name:"aggregate-type" placeholder:"TYPE" help:"Type of the aggregate, such as order."`
 	AggregateID   string   `name:"aggregate-id" placeholder:"ID" help:"Id of the aggregate."`
 	OrderingKey   string   `name:"ordering-key" placeholder:"KEY" help:"Ordering key of the event."`
-	Outcome       string   `name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, lease_expired, redelivered or discarded; or none, if the timeline is empty."`
+	Outcome       string   `name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, taken_over, redelivered or discarded; or none, if the timeline is empty."`
 	Error         string   `name:"error" placeholder:"TEXT" help:"Part of the event's last error, in upper or lower case."`
 	Since         string   `name:"since" placeholder:"WHEN" help:"Created at this time or later: 2026-05-04T13:00:00Z, 2026-05-04, or 90m for 90 minutes ago."`
 	Until         string   `name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`

@@ -40,12 +40,6 @@ func printRelayReport(w io.Writer, relay *admin.ConnectedRelay) error {
 	default:
 		fmt.Fprintf(&b, "  listener: connected, hears its own notification after %s, missed notifications: %d\n", admin.ToRoundedDuration(r.RoundTripSeconds), r.MissedNotifications)
 	}
-	if r.RefusedCount > 0 {
-		fmt.Fprintf(&b, "  %s REFUSED by the database; other events are not affected:\n", formatEventCount(r.RefusedCount))
-	}
-	for _, e := range r.Refusals[:min(len(r.Refusals), 3)] {
-		fmt.Fprintf(&b, "    %s, while %s: %s\n", e.ID, e.Operation, e.Error)
-	}
 	fmt.Fprintf(&b, "  %s\n", r.Advice)
 	if r.NotificationsFail {
 		b.WriteString("  to find out why no notification came: outbox-relay doctor\n")

@@ -88,11 +88,10 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	if d.Mandatory != nil {
 		printLine("mandatory", d.DescribeMandatory())
 	}
-	attempts := fmt.Sprint(d.Attempts)
-	if d.LeaseExpiries > 0 {
-		attempts += fmt.Sprintf(", %d of them by a relay that died or was stopped", d.LeaseExpiries)
+	printLine("attempts", fmt.Sprint(d.Attempts))
+	if d.Takeovers > 0 {
+		printLine("taken over", formatHowOften(d.Takeovers)+" from a relay that died or lost the outbox")
 	}
-	printLine("attempts", attempts)
 	if d.Redeliveries > 0 {
 		redelivered := formatHowOften(d.Redeliveries)
 		if d.Queue != nil {

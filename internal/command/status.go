@@ -22,7 +22,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
-// StatusCommand prints the number of events in each status, and the connected relays.
+// StatusCommand prints the number of events in each status, the owner of the outbox, and the connected relays.
 type StatusCommand struct {
 	Output
 
@@ -138,6 +138,10 @@ func printStatus(w io.Writer, schema string, st *admin.Status) error {
 	if st.BulkEvents > 0 {
 		fmt.Fprintf(t, "events that give way to live ones (bulk):\t%d\n", st.BulkEvents)
 	}
+	if st.RejectedEvents > 0 {
+		fmt.Fprintf(t, "events that wait for their destination:\t%d; to try some at once: "+
+			"outbox-relay redeliver --status PENDING --outcome nacked --event-type TYPE\n", st.RejectedEvents)
+	}
 	if st.NeverDue > 0 {
 		fmt.Fprintf(t, "PENDING, but never due:\t%d, because available_at is infinity; to send one: outbox-relay redeliver ID\n", st.NeverDue)
 	}
@@ -148,19 +152,7 @@ func printStatus(w io.Writer, schema string, st *admin.Status) error {
 		fmt.Fprintf(t, "ordering keys that wait for a FAILED event:\t%d: outbox-relay list --held\n", st.KeysHeldByFailed)
 	}
 
-	if len(st.Relays) == 0 {
-		fmt.Fprint(t, "\nno relay is connected; to start one: outbox-relay run\n")
-	}
-	for i, r := range st.Relays {
-		if i == 0 {
-			fmt.Fprint(t, "\nrelays connected:\n")
-		}
-		since := "?"
-		if r.ConnectedAt != nil {
-			since = r.ConnectedAt.Format(time.RFC3339)
-		}
-		fmt.Fprintf(t, "%s\tsince %s\t%d sessions\n", r.Name, since, r.Sessions)
-	}
+	printRelays(t, st)
 	if err := t.Flush(); err != nil {
 		return err
 	}
@@ -170,6 +162,33 @@ func printStatus(w io.Writer, schema string, st *admin.Status) error {
 		}
 	}
 	return nil
+}
+
+// printRelays prints the owner of the outbox, and a line for each connected relay.
+func printRelays(w io.Writer, st *admin.Status) {
+	if st.Owner != nil {
+		fmt.Fprintf(w, "\nrelay %s owns the outbox since %s\n", replaceControls(st.Owner.Name), st.Owner.Since.Format(time.RFC3339))
+	}
+	if text, remedy := st.OwnerProblem(); text != "" {
+		fmt.Fprintf(w, "\n%s: %s\n", replaceControls(text), remedy)
+	}
+	if len(st.Relays) == 0 {
+		fmt.Fprint(w, "\nno relay is connected; to start one: outbox-relay run\n")
+		return
+	}
+	fmt.Fprint(w, "\nrelays connected:\n")
+	for _, r := range st.Relays {
+		since, task := "?", "stands by"
+		if r.ConnectedAt != nil {
+			since = r.ConnectedAt.Format(time.RFC3339)
+		}
+		if r.IsOwner {
+			task = "owner"
+		} else if st.IsHotStandby {
+			task = ""
+		}
+		fmt.Fprintf(w, "%s\tsince %s\t%d sessions\t%s\n", r.Name, since, r.Sessions, task)
+	}
 }
 
 // formatSeconds returns the text that describe returns for this number of seconds, or "none" if seconds is nil.

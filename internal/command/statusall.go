@@ -77,6 +77,9 @@ func (o *outboxStatus) summarize() {
 		}
 		o.AddProblem(state, f.Check+": "+f.Text)
 	}
+	if text, _ := o.Status.OwnerProblem(); text != "" {
+		o.AddProblem(admin.Warning, text)
+	}
 	if len(o.Status.Relays) == 0 {
 		o.AddProblem(admin.Warning, "no relay is connected")
 	}
@@ -93,12 +96,16 @@ func printOutboxes(w io.Writer, outboxes []outboxStatus) error {
 		withProblems = len(outboxes)
 	}
 	fmt.Fprintf(t, "%s, %d with problems\n\n", formatOutboxCount(len(outboxes)), withProblems)
-	fmt.Fprintln(t, "OUTBOX\tPENDING\tFAILED\tDEAD\tOLDEST\tRELAYS\tPROBLEM")
+	fmt.Fprintln(t, "OUTBOX\tPENDING\tFAILED\tDEAD\tOLDEST\tRELAYS\tOWNER\tPROBLEM")
 	for _, o := range outboxes[:min(len(outboxes), maxStatusRows)] {
-		numbers := "?\t?\t?\t?\t?"
+		numbers := "?\t?\t?\t?\t?\t?"
 		if n := o.Counts; n != nil {
-			numbers = fmt.Sprintf("%d\t%d\t%d\t%s\t%d", n.Pending, n.Failed, n.Dead,
-				formatSeconds(n.OldestPendingAgeSeconds, admin.FormatDuration), len(o.Status.Relays))
+			owner := "-"
+			if o.Status.Owner != nil {
+				owner = replaceControls(o.Status.Owner.Name)
+			}
+			numbers = fmt.Sprintf("%d\t%d\t%d\t%s\t%d\t%s", n.Pending, n.Failed, n.Dead,
+				formatSeconds(n.OldestPendingAgeSeconds, admin.FormatDuration), len(o.Status.Relays), owner)
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", o.Name, numbers, replaceControls(o.Problem))
 	}

@@ -77,8 +77,8 @@ func (r *Relay) AfterApply(l *Loader) error {
 	l.checkMin("retention", r.Retention, 0)
 	l.checkMin("grace", r.Grace, 0)
 	if !l.hasProblem["confirm-timeout"] && r.Lease <= r.ConfirmTimeout {
-		l.AddProblem("lease", r.Lease, fmt.Sprintf("must be longer than %s, which is %s, %s: otherwise another relay takes over "+
-			"events that RabbitMQ may still confirm", l.fullName("confirm-timeout"), r.ConfirmTimeout, l.originOf("confirm-timeout")))
+		l.AddProblem("lease", r.Lease, fmt.Sprintf("must be longer than %s, which is %s, %s: otherwise claims expire "+
+			"while RabbitMQ may still confirm their events", l.fullName("confirm-timeout"), r.ConfirmTimeout, l.originOf("confirm-timeout")))
 	}
 	if !l.hasProblem["backoff-base"] && r.BackoffMax < r.BackoffBase {
 		l.AddProblem("backoff-max", r.BackoffMax, fmt.Sprintf("must not be shorter than %s, which is %s, %s",

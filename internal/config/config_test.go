@@ -186,7 +186,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 			`amqp://user:password@host:5672/vhost; ` + percentEncodeHint,
 		`--wake (OUTBOX_WAKE) is "sometimes", in ` + file + `, line 3: must be notify or none`,
 		`--lease (OUTBOX_LEASE) is 10s, in ` + file + `, line 1: must be longer than --confirm-timeout (OUTBOX_CONFIRM_TIMEOUT), ` +
-			`which is 30s, by default: otherwise another relay takes over events that RabbitMQ may still confirm`,
+			`which is 30s, by default: otherwise claims expire while RabbitMQ may still confirm their events`,
 		`--backoff-max (OUTBOX_BACKOFF_MAX) is 17m0s, by default: must not be shorter than --backoff-base ` +
 			`(OUTBOX_BACKOFF_BASE), which is 1h0m0s, on the command line`,
 		`--http-addr (OUTBOX_HTTP_ADDR) is "9180", on the command line: must be host:port, such as 127.0.0.1:9180 or :9180, or empty`,

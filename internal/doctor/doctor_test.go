@@ -268,16 +268,6 @@ func TestDeadAndLateEvents(t *testing.T) {
 	env.want(findings, "bindings", setup.Warning, "1 of the events that are FAILED or DEAD were returned by RabbitMQ: no queue is bound to x")
 }
 
-// doctor shows the problems that a connected relay has reported, because people on call start with doctor.
-func TestRefusedEvents(t *testing.T) {
-	t.Parallel()
-	env := newTestEnv(t)
-	env.exec("set application_name = '"+sql.ApplicationName("outbox", "host/1")+"'",
-		`insert into outbox.relays (instance, report) values ('host/1', '{"refused_events": 2, "refused": [
-			{"event_id": "01981f3e-0000-7000-8000-000000000042", "while": "claiming", "error": "no 13"}]}')`)
-	env.want(env.examine(), "refused events", setup.Warning, "refuses 2 of relay host/1, such as 01981f3e-0000-7000-8000-000000000042, while claiming: no 13")
-}
-
 func TestOldTransactions(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)

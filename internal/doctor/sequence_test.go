@@ -14,6 +14,7 @@ func TestSequenceThatWentBack(t *testing.T) {
 	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, published_at, finished_at)
 		select 'a', '1', 't', '{}', %s from generate_series(1, %d)`
 	const published = "'PUBLISHED', 'nothing', now(), clock_timestamp()"
+	const maxRows = 10_000
 	rowsRead := func() (n int) {
 		const query = "select seq_tup_read + idx_tup_fetch from pg_stat_xact_user_tables where relname = 'events'"
 		if err := env.conn.QueryRow(t.Context(), query).Scan(&n); err != nil {
@@ -24,24 +25,22 @@ func TestSequenceThatWentBack(t *testing.T) {
 	for _, state := range []string{
 		"'PENDING', 'relay', null, null", "'FAILED', 'time', null, null", "'PENDING', 'key', null, null", "'DEAD', 'operator', null, null", published,
 	} {
-		var check SequenceCheck
-		run := func(want setup.Level, maxRows int) setup.Finding {
+		run := func(want setup.Level) setup.Finding {
 			t.Helper()
 			env.exec("begin") // the statistics are those of the transaction
 			defer env.exec("commit")
 			before := rowsRead()
-			f, err := check.Run(t.Context(), env.conn, "outbox")
+			f, err := setup.CheckSequence(t.Context(), env.conn, "outbox")
 			if n := rowsRead() - before; err != nil || f.Level != want || n > maxRows {
 				t.Fatalf("%s: %+v, %v after %d rows; want %s", state, f, err, n, want)
 			}
 			return f
 		}
-		env.exec("truncate outbox.events", fmt.Sprintf(insert, state, 3000), "analyze outbox.events")
-		run(setup.OK, 600)
-		run(setup.OK, 5) // only the planner reads rows
-		env.exec("alter sequence outbox.events_sequence_seq restart", fmt.Sprintf(insert, published, 200))
-		_, cure, _ := strings.Cut(run(setup.Failure, 600).Remedy, ": ")
+		env.exec("truncate outbox.events", fmt.Sprintf(insert, state, 30_000), "analyze outbox.events")
+		run(setup.OK)
+		env.exec("alter sequence outbox.events_sequence_seq restart", fmt.Sprintf(insert, published, 2000))
+		_, cure, _ := strings.Cut(run(setup.Failure).Remedy, ": ")
 		env.exec(cure)
-		run(setup.OK, 600)
+		run(setup.OK)
 	}
 }

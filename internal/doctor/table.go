@@ -56,7 +56,7 @@ func (c *checker) checkTable(ctx context.Context) {
 		"autovacuum is too slow, or is held back by a transaction (see below); clean up once with: vacuum "+c.eventsTable())
 }
 
-// checkEvents checks whether there are events that are DEAD, paused, late, or will never be due.
+// checkEvents checks whether there are events that are DEAD, paused, late, or will never be due, and whether the owner is alive.
 func (c *checker) checkEvents(ctx context.Context) {
 	status, err := admin.ReadStatus(ctx, c.conn, c.opts.Schema)
 	if err != nil {
@@ -68,6 +68,11 @@ func (c *checker) checkEvents(ctx context.Context) {
 	} else {
 		c.addOK("DEAD events", "none")
 	}
+	if text, remedy := status.OwnerProblem(); text != "" {
+		c.add("owner", setup.Warning, text, remedy)
+	} else if status.Owner != nil {
+		c.addOK("owner", "relay %s, since %s", status.Owner.Name, status.Owner.Since.UTC().Format(time.RFC3339))
+	}
 	for _, pause := range status.Pauses {
 		c.add("pause", setup.Warning, pause.Describe(), pause.ResumeCommand())
 	}
@@ -77,7 +82,7 @@ func (c *checker) checkEvents(ctx context.Context) {
 	}
 	if lateness := toDuration(status.OldestPendingAgeSeconds); lateness > admin.MaxLateness {
 		c.add("oldest waiting event", setup.Warning, "should have been sent "+lateness.Round(time.Second).String()+" ago",
-			"outbox-relay list --status PENDING --oldest-first; outbox-relay show ID or the relay's log says why it waits")
+			"outbox-relay list --status PENDING --status PUBLISHING --oldest-first; outbox-relay show ID or the relay's log says why it waits")
 	} else {
 		c.addOK("oldest waiting event", "none is late by more than %s", admin.MaxLateness)
 	}
@@ -154,7 +159,7 @@ func (c *checker) checkVacuum(ctx context.Context) {
 	}
 }
 
-// checkRelays lists the connected relays. It also warns if relays have reported events that the database refuses to change.
+// checkRelays lists the connected relays.
 func (c *checker) checkRelays(ctx context.Context) {
 	const check = "relays"
 	relays, err := admin.ConnectedRelays(ctx, c.conn, c.opts.Schema)
@@ -167,11 +172,6 @@ func (c *checker) checkRelays(ctx context.Context) {
 		names = append(names, r.Name)
 		if r.Report != nil {
 			c.scanAdvice = append(c.scanAdvice, r.Name+": "+r.Report.Advice)
-			if len(r.Report.Refusals) > 0 {
-				e := r.Report.Refusals[0]
-				c.add("refused events", setup.Warning, fmt.Sprintf("the database refuses %d of relay %s, such as %s, while %s: %s",
-					r.Report.RefusedCount, r.Name, e.ID, e.Operation, e.Error), "fix the cause; the relay tries again at least once a minute")
-			}
 		}
 	}
 	if len(names) == 0 {
@@ -179,8 +179,6 @@ func (c *checker) checkRelays(ctx context.Context) {
 		return
 	}
 	c.addOK(check, "%d connected: %s", len(names), strings.Join(names, ", "))
-	if len(names) > 1 {
-	}
 }
 
 // checkReturnedEvents looks for events that RabbitMQ has returned because no queue was bound. It can't check the bindings directly, because

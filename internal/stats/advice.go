@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// StatementsPerScan is the maximum number of statements that an idle relay runs in a scan interval: the scan and two periodic jobs.
-	StatementsPerScan = 3
+	// StatementsPerScan is the number of statements that an idle relay runs in a scan interval.
+	StatementsPerScan = 1
 	// heartbeatsPerMinute is the maximum number of pings with which an idle listener checks its connection.
 	heartbeatsPerMinute = 4
 

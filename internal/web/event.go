@@ -23,7 +23,6 @@ type eventData struct {
 	IsPayloadCut   bool // whether PayloadText is only the beginning of the payload
 	HeadersText    string
 	PropertiesText string
-	CanRedeliver   bool // whether an event with this status can be redelivered
 	CanDiscard     bool // whether an event with this status can be discarded
 	MoreMayWait    bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
 }
@@ -53,9 +52,7 @@ func (s *server) event(r *http.Request) (any, error) {
 	data := &eventData{
 		Detail: d, Steps: newSteps(d), HeadersText: indentJSON(d.Headers), PropertiesText: indentJSON(d.Properties),
 		MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
-		CanRedeliver: !d.IsHeld() && (slices.Contains([]event.Status{event.Published, event.Failed, event.Dead}, d.Status) ||
-			d.Status == event.Pending && d.AvailableAt == nil),
-		CanDiscard: slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
+		CanDiscard:  slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
 	}
 	data.PayloadText, data.IsPayloadCut = formatPayload(&d.Payload)
 	return data, nil
@@ -100,17 +97,9 @@ func newSteps(d *admin.Detail) []step {
 	for i := 1; i < len(steps); i++ {
 		steps[i].Wait = admin.ToRoundedDuration(steps[i].At.Sub(steps[i-1].At).Seconds()).String() + " later"
 	}
-	switch {
-	case d.Status == event.Publishing && d.ClaimExpiresAt != nil:
-		add(d.ClaimExpiresAt, "future", "another relay takes it over, if the one that publishes it has died", "")
-	case (d.Status == event.Pending || d.Status == event.Failed) && d.AvailableAt != nil && d.AvailableAt.After(d.Now):
-		add(d.AvailableAt, "future", "next attempt", "")
-	default:
-		return steps
-	}
-	last := &steps[len(steps)-1]
-	if left := last.At.Sub(d.Now); left > 0 {
-		last.Wait = "in " + admin.FormatDuration(left)
+	if (d.Status == event.Pending || d.Status == event.Failed) && d.AvailableAt != nil && d.AvailableAt.After(d.Now) {
+		wait := "in " + admin.FormatDuration(d.AvailableAt.Sub(d.Now))
+		steps = append(steps, step{At: *d.AvailableAt, Kind: "future", What: "next attempt", Wait: wait})
 	}
 	return steps
 }

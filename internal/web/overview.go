@@ -3,7 +3,6 @@ package web
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -100,7 +99,7 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	data.Chart = newChart(status.Relays, time.Now())
 	data.Problems = append(data.Problems, setupProblems(findings, data.Problems)...)
 	data.Problems = append(data.Problems, eventProblems(status, causes)...)
-	data.Problems = append(data.Problems, relayProblems(status.Relays)...)
+	data.Problems = append(data.Problems, relayProblems(status)...)
 	slices.SortStableFunc(data.Problems, func(a, b Problem) int {
 		switch {
 		case a.IsSevere == b.IsSevere:
@@ -200,23 +199,14 @@ func eventProblems(status *admin.Status, causes map[event.Status]string) (proble
 	return problems
 }
 
-// relayProblems returns the problems that the relays have reported.
-func relayProblems(relays []admin.ConnectedRelay) (problems []Problem) {
-	add := func(p Problem) { problems = append(problems, p) }
-	for _, relay := range relays {
-		report := relay.Report
-		if report == nil {
-			continue
-		}
-		for _, refusal := range report.Refusals[:min(len(report.Refusals), 1)] {
-			add(Problem{
-				Text:   "The database refuses to read or change " + countEvents(int64(report.RefusedCount)),
-				Remedy: fmt.Sprintf("%s (while %s)", refusal.Error, refusal.Operation),
-				Link:   fmt.Sprintf("events/%s", refusal.ID), LinkText: "See one of them",
-			})
-		}
-		if report.NotificationsFail {
-			add(Problem{
+// relayProblems returns the problems of the owner, and those that the relays have reported.
+func relayProblems(status *admin.Status) (problems []Problem) {
+	if text, remedy := status.OwnerProblem(); text != "" {
+		problems = append(problems, Problem{Text: "Relays: " + text, Remedy: "To fix it: " + remedy})
+	}
+	for _, relay := range status.Relays {
+		if relay.Report != nil && relay.Report.NotificationsFail {
+			problems = append(problems, Problem{
 				Text: "No notifications reach relay " + relay.Name, Remedy: "Events wait for the scan. To find out why: outbox-relay doctor",
 			})
 		}

@@ -1,19 +1,12 @@
-{{- /* The ordering keys that have held events, and whose first unfinished event is FAILED or DEAD, as "held_keys", in the order of the
-       keys. A statement includes this after "with recursive".
-
-       The search jumps from key to key in the index events_parked. Each jump reads one entry, even if a million events wait for one key.
-       It stops after @max_keys keys, whatever their first events are. */ -}}
-visited (ordering_key, number) as (
-  select '' collate "C", 0
+{{- /* Up to @max_keys ordering keys that have held events, in their order. Each row is the first waiting event of its key, and held_since is
+       when the first held one could have been sent. The search jumps from key to key, even if a million events wait for one. */ -}}
+with recursive visited (key, held_since, number) as (
+  select '' collate "C", null::timestamptz, 0
   union all
-  select (select e.waits_on from only {{.schema}}.events e
-          where e.waits_for = 'key' and e.published_at is null and e.waits_on > visited.ordering_key
-          order by e.waits_on limit 1), visited.number + 1
-  from visited
-  where visited.ordering_key is not null and visited.number < @max_keys::int
-), held_keys as (
-  select visited.ordering_key, first.id, first.sequence, first.status
-  from visited
-  cross join lateral (select * from {{.schema}}.next_of_key(visited.ordering_key, statement_timestamp()) order by sequence limit 1) first
-  where visited.ordering_key <> '' and first.status in ('FAILED', 'DEAD')
+  select held.*, number + 1 from visited cross join lateral (
+    select waits_on, coalesce(due_at, created_at) from only {{.schema}}.events
+    where waits_for = 'key' and published_at is null and waits_on > visited.key order by waits_on, sequence limit 1) held
+  where number < @max_keys::int
 )
+select held_since, first.* from visited cross join lateral (
+  select * from only {{.schema}}.events where holds_key and ordering_key = visited.key order by sequence limit 1) first

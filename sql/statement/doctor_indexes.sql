@@ -6,6 +6,6 @@ select c.relname::text as name, i.indisvalid and i.indisready as valid,
        (select coalesce(array_agg(distinct a.attname::text), '{}')
         from pg_depend d join pg_attribute a on a.attrelid = d.refobjid and a.attnum = d.refobjsubid
         where d.classid = 'pg_class'::regclass and d.objid = i.indexrelid and d.refobjid = i.indrelid
-          and a.attname in ('status', 'attempts', 'claim_id', 'claim_expires_at', 'claimed_by', 'claimed_at', 'lease_expiries')) as claim_columns
+          and a.attname in ('status', 'attempts', 'claim_id', 'claim_expires_at', 'term', 'claimed_at', 'takeovers')) as claim_columns
 from pg_index i join pg_class c on c.oid = i.indexrelid
 where i.indrelid = @table::text::regclass

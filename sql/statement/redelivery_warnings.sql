@@ -27,13 +27,9 @@ with recursive given as materialized (
   union all
   select n.consumer, n.processed_at
   from oldest_rows o, lateral (select i.consumer, i.processed_at from {{.schema}}.inbox i where i.consumer > o.consumer order by 1, 2 limit 1) n
-), inbox as (
-  select max(processed_at) as oldest from oldest_rows
-), forgotten as (
-  select g.id from given g, inbox i where g.sent and g.handled_at < i.oldest
 )
 select (select count(*) from later) as later_events_read,
        (select count(*) from overtaken) as overtaken_count, (select min(id::text) from overtaken) as overtaken_id,
-       (select count(*) from forgotten) as forgotten_count, (select min(id::text) from forgotten) as forgotten_id,
-       (select oldest from inbox) as oldest_inbox_row_at,
-       (select count(queue) from given) as single_queue_count, (select min(queue) from given) as example_queue
+       count(*) filter (where sent and handled_at < oldest) as forgotten_count, min(id::text) filter (where sent and handled_at < oldest) as forgotten_id,
+       min(oldest) as oldest_inbox_row_at, count(queue) as single_queue_count, min(queue) as example_queue
+from (select max(processed_at) as oldest from oldest_rows) inbox left join given on true

@@ -5,7 +5,7 @@
 --   @privileges   such as select
 --   @kinds        the kind of the object, such as table
 --   @objects      the name of the object
--- Returns one row for each role (doctor.setupRow), or no row if the schema contains no outbox.
+-- Returns one row for each role (setup.setupRow), or no row if the schema contains no outbox.
 with outbox as materialized (
   select n.oid as schema, quote_ident(nspname) || '.' as prefix, pg_notification_queue_usage() as queue,
          (select oid from pg_class where relnamespace = n.oid and relname = 'events') as events,

@@ -1,18 +1,21 @@
--- Returns one event with all its columns, and the number of seconds until it is due and until its lease expires.
+-- Returns one event with all its columns (admin.Detail).
 --   @event_id           the event
 --   @max_payload_size   the payload is null if it has more bytes
+--   @max_counted        maximum number of events to count that wait for this one
 select {{template "summary_columns.sql" .}},
-       e.exchange, e.routing_key, e.content_type, e.mandatory, e.claim_id::text, e.claim_expires_at, e.lease_expiries,
+       e.exchange, e.routing_key, e.content_type, e.mandatory, e.claim_id::text, e.claim_expires_at, e.takeovers,
        nullif(e.headers::jsonb, 'null') as headers, nullif(e.properties, 'null') as properties,
-       case when e.waits_for not in ('key', 'operator', 'nothing') and isfinite(e.available_at)
+       case when e.waits_for in ('relay', 'time', 'schedule', 'capacity') and isfinite(e.available_at)
             then extract(epoch from e.available_at - clock_timestamp())::float8 end as due_in,
-       extract(epoch from e.claim_expires_at - clock_timestamp())::float8 as lease_ends_in,
        coalesce(e.timeline, '[]') as timeline, clock_timestamp() as now,
        body.type as payload_type, body.size as payload_size,
        case when body.type = 'json' and body.size <= @max_payload_size::int8 then e.payload end as payload_json,
        case when body.type = 'bytea' and body.size <= @max_payload_size::int8 then e.payload_bytes end as payload_bytes,
        case when e.due_at < '9999-12-31' then e.due_at end as due_at,
-       e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at
+       e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at,
+       (select jsonb_build_object('id', id, 'status', status, 'event_type', event_type) from only {{.schema}}.events
+        where e.waits_for = 'key' and holds_key and ordering_key = e.ordering_key and sequence < e.sequence order by sequence limit 1) as earlier,
+       case when e.holds_key and e.waits_for <> 'key' then {{template "count_waiting.sql" .}} else 0 end as waiting_events
 from only {{.schema}}.events e
 cross join lateral ( -- the column that the relay sends (scanner/events.go)
   select case when is_bytes then 'bytea' else 'json' end as type,

@@ -1,0 +1,50 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+// Owner is the one relay that sends the events of an outbox. Other relays stand by.
+type Owner struct {
+	Name           string    `json:"name"` // as in ConnectedRelay
+	Since          time.Time `json:"since"`
+	OverdueSeconds float64   `json:"heartbeat_overdue_seconds"` // by how much its heartbeat is overdue; 0 if it is on time
+}
+
+// readOwner sets s.Owner, and IsOwner in s.Relays.
+func (s *Status) readOwner(ctx context.Context, o *Outbox) error {
+	if s.IsHotStandby {
+		return nil
+	}
+	owners, err := query(ctx, o, o.sql.ShowOwner, nil, pgx.RowToAddrOfStructByName[Owner])
+	if err != nil {
+		return fmt.Errorf("looking for the relay that owns the outbox: %w", err)
+	}
+	if len(owners) == 0 {
+		return nil
+	}
+	s.Owner = owners[0]
+	for i := range s.Relays {
+		s.Relays[i].IsOwner = s.Relays[i].Name == s.Owner.Name
+	}
+	return nil
+}
+
+// OwnerProblem says what is wrong, and what to do, if the owner's heartbeat is overdue, or if none of the connected relays owns the outbox.
+// Otherwise, both texts are empty.
+func (s *Status) OwnerProblem() (text, remedy string) {
+	switch {
+	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
+		return fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
+			"it has died or hangs, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"
+	case s.Owner == nil && !s.IsHotStandby && len(s.Relays) > 0:
+		return "no relay owns the outbox", "see the logs of the relays; a relay takes the outbox only if it can use RabbitMQ"
+	}
+	return "", ""
+}

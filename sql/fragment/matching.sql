@@ -1,0 +1,23 @@
+{{- /* The events that match filter.sql: the first @max_events from each index that can contain them, or all if that is null. Held, paused,
+       rejected and scheduled events have to be sorted for that. The statement must not be prepared, because its plan depends on the values.
+         @unpublished_only         true: search the small indexes, by sequence number; false: search the primary key, by id
+         @lowest_id, @highest_id   the range of ids that can match */ -}}
+(select * from only {{.schema}}.events e
+ where not @unpublished_only::boolean and e.id between @lowest_id::uuid and @highest_id::uuid and {{template "filter.sql"}}
+ order by {{template "order_by.sql" "e.id"}} limit @max_events)
+union all
+(select * from only {{.schema}}.events e
+ where @unpublished_only and @statuses && '{PENDING,PUBLISHING}' and e.waits_for = 'relay' and {{template "filter.sql"}}
+ order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
+union all
+(select * from only {{.schema}}.events e
+ where @unpublished_only and {{template "filter.sql"}}
+   and (@statuses && '{PENDING,PUBLISHING,FAILED}' and e.waits_for in ('time', 'schedule', 'capacity')
+        or @statuses && '{PENDING,PUBLISHING}' and e.waits_for in ('destination', 'key', 'resume') and e.published_at is null)
+ order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
+union all
+select e.* from (values ('DEAD', 'operator'), ('DISCARDED', 'nothing')) part (status, waits_for) cross join lateral (
+  select * from only {{.schema}}.events e
+  where @unpublished_only and part.status = any (@statuses) and e.waits_for = part.waits_for and e.waits_for in ('operator', 'nothing')
+    and e.waits_on is null and e.published_at is null and {{template "filter.sql"}}
+  order by {{template "order_by.sql" "e.waits_on"}}, {{template "order_by.sql" "e.sequence"}} limit @max_events) e
