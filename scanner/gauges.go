@@ -19,16 +19,12 @@ type Gauges struct {
 	KeysHeldByDead              int64                  // number of ordering keys whose events wait for a DEAD event
 }
 
-const (
-	// ReadGauges counts up to maxCountedEvents events for each value of waits_for, and estimates the rest.
-	maxCountedEvents = 20_000
-	// ReadGauges looks at up to maxCountedKeys ordering keys that have held events.
-	maxCountedKeys = 5000
-)
+// maxCountedKeys is the maximum number of ordering keys with held events that ReadGauges looks at.
+const maxCountedKeys = 5000
 
 // ReadGauges reads the metrics. It takes a few milliseconds, or up to a few hundred if very many events wait.
 func (s *Scanner) ReadGauges(ctx context.Context) (g Gauges, err error) {
-	args := pgx.StrictNamedArgs{"max_counted": maxCountedEvents, "max_keys": maxCountedKeys}
+	args := pgx.StrictNamedArgs{"max_counted": s.maxCounted, "max_keys": maxCountedKeys}
 	err = s.query(ctx, s.statements.Gauges, args, func(rows pgx.Rows) (err error) {
 		g, err = pgx.CollectOneRow(rows, pgx.RowToStructByName[Gauges])
 		return err

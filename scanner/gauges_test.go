@@ -40,8 +40,8 @@ func TestGauges(t *testing.T) {
 	if g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3600 || *g.OldestPendingAgeSeconds > 7200 {
 		t.Errorf("oldest pending: %v, want an hour: the one that is ten hours old was not due before", g.OldestPendingAgeSeconds)
 	}
-	// An event that a full queue rejects becomes due again and again. Its age counts from when it could first be sent.
-	table.exec(`update outbox.events set created_at = created_at - interval '3 hours', available_at = now() + interval '1 second', waits_for = 'destination' where sequence = 504`)
+	// The age of an event that a full queue rejects counts from when it could first be sent.
+	table.exec(`update outbox.events set created_at = created_at - interval '3 hours', waits_for = 'destination' where sequence = 504`)
 	table.exec(`update outbox.events set created_at = created_at - interval '9 hours', available_at = now() + interval '1 hour', due_at = now() + interval '1 hour', waits_for = 'time' where sequence = 505`) // scheduled
 	if g = gauges(); g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3*3600 || *g.OldestPendingAgeSeconds > 4*3600 {
 		t.Errorf("oldest pending: %v, want three hours, as RabbitMQ did not take it", g.OldestPendingAgeSeconds)
@@ -68,19 +68,18 @@ func TestGauges(t *testing.T) {
 	}
 }
 
+const holdNewEvents = "update outbox.events set waits_for = 'key', waits_on = ordering_key, holds_key = true where waits_for = 'relay'"
+
 func TestGaugesKnowHeldEvents(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
 	s := table.scanner(defaults())
-	const keys = 2*sweepSize + 1
-	table.insert(keys, "ordering_key", "n")
-	first, _ := table.claimNew(s, plenty)
-	table.mark(s, first, event.Mark{Status: event.Dead})
+	const keys = 30
+	table.insert(keys, "ordering_key", "n", "status", "'DEAD'")
 	table.insert(keys, "ordering_key", "n")
 	table.insert(1000, "ordering_key", "7")
-	table.claimNew(s, plenty)
+	table.exec(holdNewEvents)
 	table.exec("update outbox.events set created_at = now() - interval '1 hour' where ordering_key = '7'")
-	table.sweep(s)
 	g, err := s.ReadGauges(t.Context())
 	if err != nil || g.KeysHeldByDead != keys || g.Events[event.Pending] != keys+1000 || g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3600 {
 		t.Errorf("%+v, %v; want %d keys, 1000 more events, and an hour", g, err, keys)
@@ -94,8 +93,8 @@ func TestPausedAndBulkEventsAreNotLate(t *testing.T) {
 	table.exec("select outbox.pause('paused', 'test'), outbox.enqueue('t', 1, 'paused', '{}', ordering_key => '1')")
 	table.insert(1, "bulk", "true", "ordering_key", "2")
 	table.insert(2, "ordering_key", "n") // held behind these two
-	table.claimNew(s, plenty)
-	table.sweep(s)
+	table.exec("update outbox.events set waits_for = 'resume', waits_on = event_type, holds_key = true where event_type = 'paused'")
+	table.exec(holdNewEvents)
 	g, err := s.ReadGauges(t.Context())
 	if err != nil || g.Events[event.Pending] != 4 || g.OldestPendingAgeSeconds != nil || g.OldestBulkAgeSeconds == nil || g.OldestPauseAgeSeconds == nil {
 		t.Errorf("%+v, %v", g, err)

@@ -48,7 +48,7 @@ func New(db *Database, opts Options) (*Scanner, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Scanner{db: db, opts: opts, statements: statements, claimTimeout: statementTimeout, maxCounted: 50_000}
+	s := &Scanner{db: db, opts: opts, statements: statements, claimTimeout: statementTimeout, maxCounted: 20_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
 	return s, nil
 }

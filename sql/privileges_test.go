@@ -129,7 +129,13 @@ func allStatements(t *testing.T) map[string]string {
 			t.Fatal(err)
 		}
 		for field, value := range reflect.ValueOf(statements).Elem().Fields() {
-			all[field.Name] = value.String()
+			variants, ok := value.Interface().(map[string]string)
+			if !ok {
+				variants = map[string]string{"": value.String()}
+			}
+			for variant, text := range variants {
+				all[field.Name+" "+variant] = text
+			}
 		}
 	}
 	add(sql.ForRelay("outbox"))

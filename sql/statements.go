@@ -46,6 +46,7 @@ func ForRelay(schema string) (*Statements, error) {
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
 type DatabaseStatements struct {
+	CheckPrivileges string
 	CheckCommits    string
 	FindCounters    string
 	FindExposures   string
@@ -98,7 +99,6 @@ func ForOperators(schema string) (*OperatorStatements, error) {
 type DoctorStatements struct {
 	DoctorServer         string
 	DoctorTable          string
-	DoctorPrivileges     string
 	DoctorFunctions      string
 	DoctorTrigger        string
 	DoctorIndexes        string

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -111,7 +112,7 @@ func (b *bench) relay() *scanner.Scanner {
 	if err != nil {
 		b.tb.Fatal(err)
 	}
-	db, err := scanner.OpenDatabase(b.tb.Context(), pool, scanner.DatabaseOptions{})
+	db, err := scanner.OpenDatabase(b.tb.Context(), pool, false)
 	if err != nil {
 		b.tb.Fatal(err)
 	}
@@ -199,4 +200,26 @@ func TestStatusNamesTheOwner(t *testing.T) {
 	}
 	b.exec(promise, "-2 hours")
 	check("the heartbeat of the owner host/2 is overdue by 2h")
+}
+
+// A hot standby can't read the table owner, because it is unlogged.
+//
+//test:slow starts a primary and a standby
+func TestStatusOnAHotStandby(t *testing.T) {
+	t.Parallel()
+	primary, standby := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}), stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})
+	b := &bench{tb: t, url: primary.DatabaseURL}
+	b.conn = b.connect()
+	if err := sql.Migrate(t.Context(), b.conn, "outbox", nil); err != nil {
+		t.Fatal(err)
+	}
+	b.exec("select outbox.enqueue('order', '1', 'order.placed', '{}'); insert into outbox.owner (term, instance) values (1, 'host/1')")
+	if err := standby.MakeStandbyOf(t.Context(), primary); err != nil {
+		t.Fatal(err)
+	}
+	b.url = standby.DatabaseURL
+	s, err := ReadStatus(t.Context(), b.connect(), "outbox")
+	if err != nil || !s.IsHotStandby || s.Owner != nil || s.Events[event.Pending] != 1 {
+		t.Errorf("%+v, %v", s, err)
+	}
 }

@@ -149,9 +149,9 @@ func TestRead(t *testing.T) {
 		t.Errorf("after %q: %v", next, last)
 	}
 
-	if _, err := s.db.Exec(t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, timeline, ordering_key)
-		values ('order', '9', 'order.placed', '{}', 'DEAD', 'operator', null, '[{"n": 1, "outcome": "returned"}]', 'order-9'),
-			('order', '9', 'order.paid', '{}', 'PENDING', 'key', 'order-9', null, 'order-9')`); err != nil {
+	if _, err := s.db.Exec(t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, timeline, ordering_key, holds_key)
+		values ('order', '9', 'order.placed', '{}', 'DEAD', 'operator', null, '[{"n": 1, "outcome": "returned"}]', 'order-9', true),
+			('order', '9', 'order.paid', '{}', 'PENDING', 'key', 'order-9', null, 'order-9', true)`); err != nil {
 		t.Fatal(err)
 	}
 	s.want(200, "GET", "/api/held?limit=1", "", `"ordering_key":"order-9"`)

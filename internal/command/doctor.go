@@ -77,7 +77,7 @@ func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Option
 		Broker: publisher.Options{
 			URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
 			Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey,
-			ConfirmTimeout: c.ConfirmTimeout, MaxInFlight: 1, Instance: "outbox-relay doctor " + connection.InstanceName(false),
+			ConfirmTimeout: c.ConfirmTimeout, Instance: "outbox-relay doctor " + connection.InstanceName(false),
 			Logger: slog.New(slog.DiscardHandler),
 		},
 	}

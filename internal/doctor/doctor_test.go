@@ -41,7 +41,7 @@ func newTestEnv(tb testing.TB) *testEnv {
 		DatabaseConfig: env.config(env.url), ListenConfig: env.config(env.url), Schema: "outbox", ScanInterval: 5 * time.Second,
 		Broker: publisher.Options{
 			URLs: urls(stacktest.NewVhost(tb)), Exchange: "outbox", ExchangeType: "topic", RoutingKey: "{{.EventType}}",
-			ConfirmTimeout: time.Second, MaxInFlight: 1, Logger: slog.New(slog.DiscardHandler),
+			ConfirmTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
 		},
 	}
 	return env

@@ -21,60 +21,40 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 	{"outbox_consumer", "insert on table inbox", "consume"},
 }
 
-// privilege is a privilege that sql/grants.sql grants.
-type privilege struct {
-	UserName string // the current database role
-	Role     string // role in sql/grants.sql that gets the privilege
-	Name     string // such as "insert on table events"
-	Granted  bool   // whether the current database role has the privilege
-}
-
 // checkPrivileges checks which commands of outbox-relay the current database role may run.
 func (c *checker) checkPrivileges(ctx context.Context) {
 	const check = "privileges"
-	var roles, privileges, kinds, objects []string
-	for _, g := range sql.Grants() {
-		if g.Object == "cancel" { // no command calls it
-			continue
-		}
-		roles, privileges = append(roles, g.Role), append(privileges, g.Privilege)
-		kinds, objects = append(kinds, g.Kind), append(objects, g.Object)
-	}
-	found, err := query[privilege](ctx, c, c.statements.DoctorPrivileges, pgx.StrictNamedArgs{
-		"schema": c.opts.Schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects,
-	})
+	user, err := sql.QueryOne(ctx, c.conn, "select current_user::text", nil, pgx.RowTo[string])
 	if err != nil {
 		c.addError(check, err, "")
 		return
 	}
-	var user string
-	if len(found) > 0 {
-		user = found[0].UserName
+	privileges, err := setup.ReadPrivileges(ctx, c.conn, c.opts.Schema, user)
+	if err != nil {
+		c.addError(check, err, "")
+		return
+	}
+	needed, granted := map[string][]string{}, map[string]bool{} // needed contains the privileges of each role
+	for _, p := range privileges {
+		if p.Object == "cancel" { // no command calls it
+			continue
+		}
+		name := strings.TrimSpace(p.Privilege + " on " + p.Kind + " " + p.Object)
+		needed[p.Role], granted[name] = append(needed[p.Role], name), p.IsGranted != nil && *p.IsGranted
 	}
 	var allowed []string
 	healthy := true
 	for _, entry := range commandRoles {
-		var missing []string
-		hasTypical := false
-		for _, p := range found {
-			switch {
-			case p.Role != entry.role:
-			case !p.Granted:
-				missing = append(missing, p.Name)
-			case p.Name == entry.typicalPrivilege:
-				hasTypical = true
-			}
-		}
+		missing := slices.DeleteFunc(needed[entry.role], func(name string) bool { return granted[name] })
 		switch {
 		case len(missing) == 0:
 			allowed = append(allowed, entry.commands)
-		case hasTypical:
+		case granted[entry.typicalPrivilege]:
 			healthy = false
 			c.add(check, setup.Failure, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
 		}
 	}
-	canSelect := slices.ContainsFunc(found, func(p privilege) bool { return p.Granted && p.Name == "select on table events" })
-	if len(allowed) == 0 && healthy && canSelect {
+	if len(allowed) == 0 && healthy && granted["select on table events"] {
 		allowed = append(allowed, "list, show")
 	}
 	switch {

@@ -50,7 +50,7 @@ func (c *checker) checkFunctions(ctx context.Context) {
 		c.addError(check, err, "")
 		return
 	}
-	found, err := query[struct{ Name, Body string }](ctx, c, c.statements.DoctorFunctions, pgx.StrictNamedArgs{"schema": c.opts.Schema})
+	found, err := query[struct{ Name, Body string }](ctx, c, c.statements.DoctorFunctions, nil)
 	if err != nil {
 		c.addError(check, err, "")
 		return
@@ -91,7 +91,7 @@ func (c *checker) checkTrigger(ctx context.Context, check, name, timing, functio
 		Enabled    bool
 		Definition string
 	}
-	found, err := query[trigger](ctx, c, c.statements.DoctorTrigger, pgx.StrictNamedArgs{"table": c.eventsTable(), "trigger": name})
+	found, err := query[trigger](ctx, c, c.statements.DoctorTrigger, pgx.StrictNamedArgs{"trigger": name})
 	switch {
 	case err != nil:
 		c.addError(check, err, "")
@@ -121,7 +121,7 @@ func (c *checker) checkIndexes(ctx context.Context) {
 		c.addError(check, err, "")
 		return
 	}
-	found, err := query[index](ctx, c, c.statements.DoctorIndexes, pgx.StrictNamedArgs{"table": c.eventsTable()})
+	found, err := query[index](ctx, c, c.statements.DoctorIndexes, nil)
 	if err != nil {
 		c.addError(check, err, "")
 		return

@@ -32,7 +32,7 @@ type serverState struct {
 func (c *checker) checkServer(ctx context.Context) {
 	const check = "PostgreSQL"
 	queriedAt := time.Now()
-	rows, err := query[serverState](ctx, c, c.statements.DoctorServer, pgx.StrictNamedArgs{"schema": c.opts.Schema})
+	rows, err := query[serverState](ctx, c, c.statements.DoctorServer, nil)
 	roundTrip := time.Since(queriedAt)
 	if err != nil {
 		c.addError(check, err, "the connection works, but a simple query fails: look at the server's log")

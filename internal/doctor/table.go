@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
@@ -32,7 +30,7 @@ type tableState struct {
 
 // checkTable checks the storage parameters of the table, and whether it has too many dead rows.
 func (c *checker) checkTable(ctx context.Context) {
-	rows, err := query[tableState](ctx, c, c.statements.DoctorTable, pgx.StrictNamedArgs{"table": c.eventsTable()})
+	rows, err := query[tableState](ctx, c, c.statements.DoctorTable, nil)
 	if err == nil && len(rows) == 0 {
 		err = fmt.Errorf("%s is not a table", c.eventsTable())
 	}

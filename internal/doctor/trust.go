@@ -3,8 +3,6 @@ package doctor
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -28,7 +26,7 @@ func (c *checker) checkExposures(ctx context.Context) {
 // same name while a relay still uses it.
 func (c *checker) checkSchemaCreators(ctx context.Context) {
 	const check = "creators of schemas"
-	found, err := query[sql.Exposure](ctx, c, c.statements.DoctorSchemaCreators, pgx.StrictNamedArgs{"schema": c.opts.Schema})
+	found, err := query[sql.Exposure](ctx, c, c.statements.DoctorSchemaCreators, nil)
 	switch {
 	case err != nil:
 		c.addError(check, err, "")

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/jackc/pgx/v5"
 
@@ -36,12 +35,11 @@ const (
 
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
-	Role              string
-	IsRelay           bool     // whether the role may update events, or is a member of outbox_relay
-	MissingPrivileges []string // privileges that a relay needs and the role lacks
-	HiddenTable       *string  // name of the events table if row level security hides all its rows from the role; otherwise nil
-	FilteredTable     *string  // name of the events table if row level security may hide some of its rows; otherwise nil
-	ConnectionLimit   *int     // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
+	Role            string
+	IsRelay         bool    // whether the role may update events, or is a member of outbox_relay
+	HiddenTable     *string // name of the events table if row level security hides all its rows from the role; otherwise nil
+	FilteredTable   *string // name of the events table if row level security may hide some of its rows; otherwise nil
+	ConnectionLimit *int    // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
 
 	// The following fields describe the database, and are the same in all rows.
 	TableExists       bool  // whether the events table exists
@@ -57,22 +55,13 @@ type setupRow struct {
 	QueueBlocker      *string // session whose old transaction keeps the notification queue from shrinking; nil if the queue is almost empty
 }
 
-// grants parses the grants only once, because a relay may check the set-up of many outboxes.
-var grants = sync.OnceValue(sql.Grants)
-
 // Check checks whether the set-up of the database allows relays to work: privileges, row level security, the trigger that notifies
-// relays, the sequence, and the notification queue. It executes one cheap statement.
+// relays, the sequence, and the notification queue. It reads only the system catalogs.
 //
 // roles are the database roles of relays. If roles is empty, Check checks the current role. relaysListen says whether relays listen
 // for notifications. If the schema contains no outbox, there are no findings.
 func Check(ctx context.Context, db sql.Database, schema string, relaysListen bool, roles ...string) ([]Finding, error) {
-	var privileges, kinds, objects []string
-	for _, g := range grants() {
-		if g.Role == "outbox_relay" {
-			privileges, kinds, objects = append(privileges, g.Privilege), append(kinds, g.Kind), append(objects, g.Object)
-		}
-	}
-	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles, "privileges": privileges, "kinds": kinds, "objects": objects}
+	args := pgx.StrictNamedArgs{"schema": schema, "roles": roles}
 	rows, err := sql.QueryAll(ctx, db, sql.ForDatabase().Setup, args, pgx.RowToStructByName[setupRow])
 	if err != nil {
 		return nil, fmt.Errorf("looking at the database's set-up: %w", err)
@@ -91,7 +80,11 @@ func Check(ctx context.Context, db sql.Database, schema string, relaysListen boo
 		if len(roles) > 0 && !rows[i].IsRelay {
 			continue // any login can use the application_name of a relay, and must not be given a relay's privileges for that
 		}
-		findings = append(findings, rows[i].checkGrants(), rows[i].checkRowSecurity(), rows[i].checkConnectionLimit())
+		privileges, err := ReadPrivileges(ctx, db, schema, rows[i].Role)
+		if err != nil {
+			return nil, err
+		}
+		findings = append(findings, checkGrants(rows[i].Role, privileges), rows[i].checkRowSecurity(), rows[i].checkConnectionLimit())
 	}
 	return findings, nil
 }
@@ -183,25 +176,6 @@ func (s *setupRow) checkNotificationQueue() Finding {
 	if s.QueueUsage >= queueFailureUsage {
 		f.Level = Failure
 	}
-	return f
-}
-
-// checkGrants checks whether the role has the privileges that a relay needs.
-func (s *setupRow) checkGrants() Finding {
-	f := Finding{Check: "grants", Level: OK, Text: "role " + s.Role + " has the privileges that a relay needs", MattersOnlyToRelays: true}
-	if len(s.MissingPrivileges) == 0 {
-		return f
-	}
-	var remedy []string
-	for _, privilege := range s.MissingPrivileges {
-		remedy = append(remedy, "grant "+privilege+" to "+quoteIdentifier(s.Role))
-	}
-	f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", s.Role, strings.Join(s.MissingPrivileges, "; ")),
-		"if it is the role of this outbox's relays, and of no tenant: "+strings.Join(remedy, "; "))
-	// Without the privileges to delete events, to save reports and to read the counter of commits, relays can still send events.
-	f.StopsAllEvents = slices.ContainsFunc(s.MissingPrivileges, func(privilege string) bool {
-		return !strings.HasPrefix(privilege, "delete ") && !strings.HasSuffix(privilege, ".relays") && !strings.HasSuffix(privilege, ".commits")
-	})
 	return f
 }
 

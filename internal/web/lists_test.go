@@ -15,9 +15,9 @@ func TestHeld(t *testing.T) {
 	b.get("held")
 	b.want(200, "No ordering key waits")
 	ids := p.insert(2, "DEAD", "no queue")
-	p.exec("update outbox.events set ordering_key = 'order 1' where id = $1", ids[0])
-	p.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on)
-		values ('order', '1', 'order.paid', '{}', 'order 1', 'key', 'order 1')`)
+	p.exec("update outbox.events set ordering_key = 'order 1', holds_key = true where id = $1", ids[0])
+	p.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, holds_key)
+		values ('order', '1', 'order.paid', '{}', 'order 1', 'key', 'order 1', true)`)
 	b.get("held")
 	b.want(200, "order 1", ids[0], `data-label="Waiting events">1<`)
 	b.get("./")
@@ -91,4 +91,19 @@ func TestStuckQueue(t *testing.T) {
 	}
 	b.get("audit?before=x")
 	b.want(400, "number of an entry")
+}
+
+func TestOverviewNamesTheOwner(t *testing.T) {
+	t.Parallel()
+	p := newTestPage(t)
+	b := p.open("", nil).signIn(operatorToken)
+	b.get("")
+	b.want(200, "All is well", "Relay test/1 owns the outbox since 20", "test/1, the owner")
+	p.exec("update outbox.owner set instance = 'test/2'")
+	p.exec("select setval('outbox.heartbeat', 1)")
+	b.get("")
+	b.want(200, "the heartbeat of the owner test/2 is overdue", "test/1, stands by")
+	p.exec("delete from outbox.owner")
+	b.get("")
+	b.want(200, "no relay owns the outbox")
 }

@@ -56,6 +56,8 @@ func newTestPage(t testing.TB) *testPage {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.db.Close)
+	p.exec("insert into outbox.owner (term, instance) values (1, 'test/1')")
+	p.exec("select setval('outbox.heartbeat', 1e15::bigint)")
 	return p
 }
 

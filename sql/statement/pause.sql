@@ -1,4 +1,2 @@
--- Pauses an event type or the whole outbox, and returns whether that has changed anything.
---   @event_type         null: the whole outbox
---   @reason, @os_user   for the audit table
+-- Calls the function pause, whose comment describes the parameters and the result.
 select {{.schema}}.pause(@event_type::text, @reason::text, @os_user::text)

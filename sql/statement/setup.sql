@@ -1,10 +1,6 @@
--- Reads from the system catalogs what could keep relays from working, such as missing privileges or a disabled trigger.
---   @schema       the schema
---   @roles        the database roles of relays; if empty, the current role is checked
--- Arrays with one element for each privilege that a relay needs:
---   @privileges   such as select
---   @kinds        the kind of the object, such as table
---   @objects      the name of the object
+-- Reads from the system catalogs what could keep relays from working, such as row level security or a disabled trigger.
+--   @schema   the schema
+--   @roles    the database roles of relays; if empty, the current role is checked
 -- Returns one row for each role (setup.setupRow), or no row if the schema contains no outbox.
 with outbox as materialized (
   select n.oid as schema, quote_ident(nspname) || '.' as prefix, pg_notification_queue_usage() as queue,
@@ -32,14 +28,6 @@ with outbox as materialized (
 )
 select r.rolname::text as role,
        coalesce(has_table_privilege(r.oid, events, 'update') or pg_has_role(r.oid, to_regrole('outbox_relay')::oid, 'member'), false) as is_relay,
-       (select array_agg(format('%s on %s %s%I', privileges, kind, case when kind <> 'schema' then prefix end,
-                                case when kind <> 'schema' then object else @schema::text end))
-        from (select g.kind, g.object, string_agg(g.privilege, ', ') as privileges
-              from unnest(@privileges::text[], @kinds::text[], @objects::text[]) as g (privilege, kind, object)
-              join pg_namespace n on n.oid = schema
-              left join pg_class c on c.relnamespace = n.oid and c.relname = g.object
-              where not ({{template "has_privilege.sql" "r.oid"}})
-              group by 1, 2) missing) as missing_privileges,
        (select name from secured where role = r.oid and hidden) as hidden_table,
        (select name from secured where role = r.oid and filtered and not hidden) as filtered_table,
        (select min(most) from (values (rolconnlimit), (datconnlimit)) as limits (most) where most >= 0 and not rolsuper) as connection_limit,
