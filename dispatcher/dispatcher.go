@@ -119,7 +119,7 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	defer d.eventLog.FlushAll()
 
 	reason := ReasonStart
-	for id := scanner.FirstTerm(); d.standBy(ctx, id); id++ {
+	for id := scanner.FirstTerm(); d.standBy(ctx, id, reason == ReasonStart); id++ {
 		var err error
 		d.opts.Metrics.Owner.Set(1)
 		unmarked, err = d.runTerm(ctx, graceCtx, id, reason)

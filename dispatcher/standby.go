@@ -19,15 +19,19 @@ const (
 // standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first.
 //
 // With each sign of life the owner promises when the next will come: soon while it is busy, otherwise after its next scan. It is replaced
-// if it breaks that promise. It also owes a sign of life after each notification, and after the start of this relay.
-func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term) bool {
+// if it breaks that promise. It also owes a sign of life after each notification, and if isStart is true. Only a sign that comes after the
+// next look counts, because an earlier one may be older than the notification.
+func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) bool {
 	var last scanner.Owner
-	owedSince := time.Now() // zero if the owner owes nothing but its promise
-	for d.awaitBroker(ctx) {
+	var owedSince time.Time // zero if the owner owes nothing but its promise
+	for hasNews := isStart; d.awaitBroker(ctx); {
 		lookedAt := time.Now()
 		owner, err := d.table.ReadOwner(ctx)
-		if err == nil && last.Term != 0 && owner.Heartbeat != last.Heartbeat {
+		if err != nil || owner.Heartbeat != last.Heartbeat { // after an error the owner may have the same trouble
 			owedSince = time.Time{}
+		}
+		if err == nil && hasNews && owedSince.IsZero() {
+			owedSince = time.Now()
 		}
 		isSilent := !owedSince.IsZero() && lookedAt.Sub(owedSince) >= ownerTimeout
 		if err == nil && (owner.Term == 0 || owner.Term.IsOfSameRelay(id) || owner.ValidForSeconds < 0 || isSilent) {
@@ -38,7 +42,7 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term) bool {
 		}
 		if err != nil {
 			d.outage.wait(ctx, err)
-			last, owedSince = scanner.Owner{}, time.Now() // the owner may have the same trouble
+			last, hasNews = scanner.Owner{}, true // notifications may have been lost
 			continue
 		}
 		d.outage.end()
@@ -49,15 +53,15 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term) bool {
 			d.notifyOthers(ctx) // wakes an owner that has got no notification
 		}
 		last = owner
-		owedSince = d.awaitNextLook(ctx, owner, owedSince)
+		hasNews = d.awaitNextLook(ctx, owner, !owedSince.IsZero())
 	}
 	return false
 }
 
-// awaitNextLook waits until a standby has to look at the owner again. It returns since when the owner owes a sign of life.
-func (d *Dispatcher) awaitNextLook(ctx context.Context, owner scanner.Owner, owedSince time.Time) time.Time {
+// awaitNextLook waits until a standby has to look at the owner again. It reports whether a notification has come, or may have been lost.
+func (d *Dispatcher) awaitNextLook(ctx context.Context, owner scanner.Owner, isOwed bool) (hasNews bool) {
 	wait, notified := min(event.ToDuration(owner.ValidForSeconds), d.ScanInterval()), d.listener.Notified()
-	if !owedSince.IsZero() || wait <= 0 {
+	if isOwed || wait <= 0 {
 		wait, notified = heartbeatInterval, nil
 	}
 	select {
@@ -65,13 +69,13 @@ func (d *Dispatcher) awaitNextLook(ctx context.Context, owner scanner.Owner, owe
 	case <-time.After(wait):
 	case <-d.intervalChanged:
 	case <-d.listener.ConnectionChanged():
+		return true
 	case <-d.listener.Requested(): // the owner may have given up the outbox
-		return cmp.Or(owedSince, time.Now())
+		return true
 	case <-notified:
-		owedSince = time.Now()
-		sleep(ctx, heartbeatInterval, d.listener.Requested())
+		return true
 	}
-	return owedSince
+	return false
 }
 
 // awaitBroker waits until events can be published, because a relay without RabbitMQ must not own the outbox. It returns false if ctx is done.

@@ -70,8 +70,10 @@ func (t *term) handleNotification() {
 }
 
 // handleRequest handles the notification of an operator, who may have freed held events, or of a standby, which wants a sign of life.
+// The loop becomes busy, so that it gives another sign after all standbys have looked.
 func (t *term) handleRequest() {
 	t.wake(ReasonNotify)
+	t.wakeUp.busyUntil = time.Now().Add(busyTime)
 	t.wakeUp.isScanRequested = true
 }
 
