@@ -68,7 +68,9 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	t.promise(r.ValidFor)
+	if len(claim.Events) == 0 {
+		t.promise(r.ValidFor)
+	}
 	t.outage.end()
 	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())
 	t.handleClaim(r, &claim)

@@ -97,6 +97,9 @@ func (t *term) visit() scanner.Visit {
 	if t.now.Before(t.wakeUp.busyUntil) {
 		v.ValidFor, v.LookAhead = ownerTimeout, busyTime
 	}
+	if len(t.inFlight) > 0 { // so that a standby soon takes them over if this relay dies
+		v.ValidFor = ownerTimeout
+	}
 	return v
 }
 
