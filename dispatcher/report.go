@@ -21,7 +21,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		d.eventLog.Flush()
 		report := d.Report()
 		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
-		isSame := report.Events == saved.Events && report.Advice == saved.Advice && report.ListenerConnected == saved.ListenerConnected &&
+		isSame := report.Events == saved.Events && report.ListenerConnected == saved.ListenerConnected &&
 			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications
 		if isSame && time.Since(savedAt) < idleReportInterval || d.outage.err() != nil {
 			continue
