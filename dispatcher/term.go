@@ -88,20 +88,21 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 			t.mark(markCtx)
 		}
 		t.requestScan()
+		claimed := false
 		if received(t.broker.Ready()) {
 			t.brokerReadyAt = t.now
-			claimed, err := t.claim(confirmCtx)
-			if err != nil {
+			var err error
+			if claimed, err = t.claim(confirmCtx); err != nil {
 				return err
-			}
-			if claimed {
-				t.receive()
-				continue
 			}
 		} else if t.batches == 0 && t.now.Sub(t.brokerReadyAt) > ownerTimeout {
 			return errNoBroker
 		}
-		timer.Reset(time.Until(t.nextTurnAt()))
+		if claimed { // go on at once, but do not ignore scans and operators during a backlog
+			timer.Reset(0)
+		} else {
+			timer.Reset(time.Until(t.nextTurnAt()))
+		}
 		if err := t.wait(ctx, timer); err != nil {
 			return err
 		}
@@ -156,18 +157,14 @@ func (t *term) wait(ctx context.Context, timer *time.Timer) error {
 	case found := <-t.findings:
 		return t.handleFinding(found)
 	}
-	t.receive()
-	return nil
-}
-
-// receive handles the outcomes and the notification that have come, without waiting.
-func (t *term) receive() {
 	t.receiveOutcomes()
 	if received(t.listener.Notified()) {
 		t.handleNotification()
 	}
+	return nil
 }
 
+// receiveOutcomes handles the outcomes that have come, without waiting.
 func (t *term) receiveOutcomes() {
 	for {
 		select {
