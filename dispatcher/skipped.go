@@ -83,8 +83,14 @@ func (s *skipped) search(now time.Time, limit int) scanner.Search {
 	return nil
 }
 
+// pauseRetries is called after a try that has claimed nothing. Such tries get a fifth of the time, or they could leave none for new events.
+func (t *term) pauseRetries() {
+	t.skipped.nextTryAt = time.Now().Add(min(4*time.Since(t.now), maxRetryInterval))
+}
+
 // handleRefusal is called if PostgreSQL has refused to claim skipped events.
 func (t *term) handleRefusal(ids scanner.IDSearch, err error) {
+	t.pauseRetries()
 	if len(ids) > 1 {
 		t.skipped.atOnce = len(ids) / 2
 		return
@@ -96,6 +102,9 @@ func (t *term) handleRefusal(ids scanner.IDSearch, err error) {
 // handleRetries forgets the skipped events that a claim has taken, or that are gone.
 func (t *term) handleRetries(ids scanner.IDSearch, claim *scanner.Claim) {
 	t.skipped.atOnce = min(2*t.skipped.atOnce, waitingClaimSize)
+	if len(claim.Events) == 0 {
+		t.pauseRetries()
+	}
 	for _, id := range ids {
 		e := t.skipped.events[id]
 		switch {
