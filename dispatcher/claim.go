@@ -71,7 +71,9 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	if len(claim.Events) == 0 {
 		t.promise(r.ValidFor)
 	}
-	t.outage.end()
+	if isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew; !isSkipping { // too many skipped events end each term: that is one outage
+		t.outage.end()
+	}
 	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())
 	t.handleClaim(r, &claim)
 	if t.skipped.newEvents >= maxSkipped {
