@@ -1,315 +1,154 @@
 package scanner
 
 import (
-	"context"
-	"math/rand/v2"
+	"reflect"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"golang.org/x/sync/errgroup"
+	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// An event may commit after events with higher sequence numbers.
-func TestLateCommitIsClaimedWithoutAScan(t *testing.T) {
+func TestClaimReadsAllColumns(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
-	s := table.scanner(defaults())
-	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('test', '1', 'late', '{}')`
-	late, err := table.connect().Begin(t.Context())
-	if err != nil {
-		t.Fatal(err)
+	table.exec(`select outbox.enqueue('order', 7, 'paid', '{"a":  1}', '{"h": 1}', 'route', '', content_type => 'text/x', ordering_key => 'k',
+		properties => '{"type": "t"}', mandatory => false)`)
+	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, payload_bytes, created_at, available_at) values
+		('t', '1', 'e', null, '\x00ff', 'infinity', 'infinity'), ('t', '1', 'e', 'null', '', '-infinity', '-infinity'),
+		('t', '1', 'e', '1', '', now(), '-infinity'), ('t', '1', 'e', '1', 'x', now(), now())`)
+	events := table.own().mustClaim(nil, 1, 2, 3, 4, 5).Events
+	got := events[0].Event
+	want := event.Event{
+		ID: got.ID, Sequence: 1, AggregateType: "order", AggregateID: "7", Type: "paid", Payload: []byte(`{"a":  1}`), ContentType: "text/x",
+		Headers: []byte(`{"h": 1}`), Properties: []byte(`{"type": "t"}`), Mandatory: new(false), RoutingKey: new("route"), Exchange: new(""),
+		OrderingKey: "k", Attempt: 1, CreatedAt: got.CreatedAt, ClaimedAt: got.ClaimedAt, LagAtClaim: got.LagAtClaim,
 	}
-	if _, err := late.Exec(t.Context(), insert); err != nil {
-		t.Fatal(err)
+	if !reflect.DeepEqual(got, want) || got.CreatedAt.IsZero() || got.LagAtClaim <= 0 {
+		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
-	table.insert(100)
-	claim, _ := table.claimNew(s, plenty)
-	if got := sequences(claim.Events); len(got) != 100 || got[0] != 2 || got[99] != 101 {
-		t.Fatalf("claimed %v, want 2 to 101", got)
-	}
-	for range 3 { // these claims move the frontier above the open transaction's events
-		table.insert(1)
-		if claim, _ := table.claimNew(s, plenty); len(claim.Events) != 1 {
-			t.Fatalf("claimed %v, want one event", sequences(claim.Events))
+	for i, want := range []string{"application/octet-stream\x00\xff", "application/octet-stream", "application/json1", ""} {
+		if e := events[i+1]; e.ContentType+string(e.Payload) != want || e.AmbiguousPayload != (want == "") || e.DueIn > 0 || e.Headers != nil {
+			t.Errorf("claimed %+v, want %q", e, want)
 		}
 	}
-	if err := late.Commit(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	claim, _ = table.claimNew(s, plenty)
-	if got := sequences(claim.Events); !slices.Equal(got, []int64{1}) {
-		t.Errorf("claimed %v after the late commit, want 1", got)
-	}
-}
-
-// A transaction may begin and commit after the claim's now() and before its snapshot. The claim must not take its events for scheduled
-// ones.
-func TestEventsYoungerThanTheClaimsTransactionAreClaimed(t *testing.T) {
-	t.Parallel()
-	table := newTable(t)
-	s := table.scanner(defaults())
-	table.claimNew(s, plenty) // prepares the statements of the claim
-	writer, err := table.connect().Begin(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	exec := func(sql string) {
-		t.Helper()
-		if _, err := writer.Exec(t.Context(), sql); err != nil {
-			t.Fatal(err)
-		}
-	}
-	exec("lock table outbox.events") // so that the claim waits after its now() and before its snapshot
-	claimed := make(chan []int64, 1)
-	go func() {
-		first, _ := table.claimNew(s, plenty)
-		claimed <- sequences(first.Events)
-	}()
-	table.eventually("the claim waits", func() bool {
-		return one[bool](table, "select exists (select from pg_locks where not granted and relation = 'outbox.events'::regclass)")
-	})
-	const insert = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, created_at, available_at)
-				select 'test', '1', 'test.event', '{}', at, at from `
-	// As if inserted by a transaction that began after the claim's. The time is in the future, because a claim that has waited for
-	// half a second begins again, with a later now().
-	exec(insert + "(select clock_timestamp() + interval '1 minute' as at) later")
-	exec(insert + "now() at")
-	exec("commit")
-	got := <-claimed
-	next, _ := table.claimNew(s, plenty)
-	if got = append(got, sequences(next.Events)...); !slices.Equal(got, []int64{1, 2}) {
-		t.Errorf("claimed %v, want 1 and 2", got)
-	}
-}
-
-// This checks on a real server what the model in frontier_test.go assumes about PostgreSQL. Transactions have several statements and
-// savepoints, and many are rolled back. Two scanners claim only from the frontier.
-func TestEveryCommitIsClaimedWithoutAScan(t *testing.T) {
-	t.Parallel()
-	table := newTable(t)
-	const writers, each = 8, 150
-	var group errgroup.Group
-	for range writers {
-		conn := table.connect()
-		group.Go(func() error {
-			for range each {
-				if err := randomTransaction(t.Context(), conn); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	written := make(chan error, 1)
-	go func() { written <- group.Wait() }()
-
-	var claimed sync.Map
-	count := func(s *Scanner) (n int) {
-		limit := Limit{Events: 1 + rand.IntN(20), Bytes: 1 << 20}
-		claim, _, err := s.ClaimNew(t.Context(), false, limit)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, e := range claim.Events {
-			if _, twice := claimed.LoadOrStore(e.ID, true); twice {
-				t.Errorf("event %s was claimed twice", e.ID)
-			}
-		}
-		return len(claim.Events)
-	}
-	one, other := table.scanner(defaults()), table.scanner(defaults())
-	for writing := true; writing; {
-		select {
-		case err := <-written:
-			if err != nil {
-				t.Fatal(err)
-			}
-			writing = false
-		default:
-			count(one)
-			count(other)
-		}
-	}
-	for count(one) > 0 {
-	}
-	var left []int64
-	rows, err := table.pool.Query(t.Context(), "select sequence from outbox.events where status = 'PENDING'")
-	if err == nil {
-		left, err = pgx.CollectRows(rows, pgx.RowTo[int64])
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(left) > 0 {
-		t.Errorf("events were passed: %v of frontier %+v", left, one.frontier)
-	}
-}
-
-func randomTransaction(ctx context.Context, conn *pgx.Conn) error {
-	tx, err := conn.Begin(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback(ctx) }()
-	for range 1 + rand.IntN(3) {
-		inner, err := tx.Begin(ctx) // a savepoint
-		if err != nil {
-			return err
-		}
-		if _, err := inner.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
-			select 'test', '1', 'test.event', '{}' from generate_series(1, $1::int)`, 1+rand.IntN(3)); err != nil {
-			return err
-		}
-		if rand.IntN(5) == 0 {
-			err = inner.Rollback(ctx)
-		} else {
-			err = inner.Commit(ctx)
-		}
-		if err != nil {
-			return err
-		}
-		time.Sleep(rand.N(5 * time.Millisecond)) // the business logic
-	}
-	if rand.IntN(5) == 0 {
-		return tx.Rollback(ctx)
-	}
-	return tx.Commit(ctx)
 }
 
 func TestClaimKeepsItsLimits(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
-	s := table.scanner(defaults())
-	table.insert(5)
-	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
-		select 'test', '1', 'large', (select to_json(string_agg(md5(n || '.' || m), '')) from generate_series(1, 3000) m)
-		from generate_series(1, 4) n`) // does not compress well
-	for _, step := range []struct {
-		limit Limit
-		want  int
-		cut   bool
-	}{
-		{Limit{Events: 2, Bytes: 1 << 20}, 2, true},
-		{Limit{Events: 3, Bytes: 1 << 20}, 3, true},
-		{Limit{Events: 10, Bytes: 250_000}, 2, true},
-		{Limit{Events: 10, Bytes: 10}, 1, true}, // a single event is always claimed
-		{Limit{Events: 10, Bytes: 10}, 1, false},
-		{Limit{Events: 10, Bytes: 10}, 0, false},
-	} {
-		claim, _ := table.claimNew(s, step.limit)
-		if len(claim.Events) != step.want || claim.More != step.cut {
-			t.Errorf("%+v: %d events, cut %t; want %d, %t", step.limit, len(claim.Events), claim.More, step.want, step.cut)
+	options := defaults()
+	options.MaxEventBytes = 50_000
+	o := table.ownWith(table.scanner(options), FirstTerm())
+	table.insert(3)
+	table.exec(`select outbox.enqueue('t', 1, 'compressed', to_json(repeat('x', 10000)));
+		select outbox.enqueue('t', 1, 'bytes', payload_bytes => repeat('x', 10000)::bytea);
+		select outbox.enqueue('t', 1, 'headers', '{}', jsonb_build_object('h', repeat('x', 10000)));
+		select outbox.enqueue('t', 1, 'properties', '{}', properties => jsonb_build_object('type', repeat('x', 10000)));
+		select outbox.enqueue('t', 1, 'oversize', to_json(repeat('x', 60000)), '{}')`)
+	table.insert(1)
+	o.request.MaxEvents, o.request.MaxBytes = 2, 15_000
+	for _, want := range [][]int64{{1, 2}, {3, 4}, {5}, {6}, {7}} {
+		if !o.mustClaim(nil, want...).MoreNew {
+			t.Errorf("the claim of %v does not say that there are more", want)
 		}
+	}
+	if e := o.mustClaim(nil, 8).Events[0]; e.Oversize < 60_000 || e.Size() > 0 {
+		t.Errorf("read %d bytes of an event whose Oversize is %d", e.Size(), e.Oversize)
+	}
+	if o.mustClaim(nil, 9).MoreNew {
+		t.Error("the last claim says that there are more")
 	}
 }
 
-// Logical replication copies the events but not the sequence, which then starts again below their sequence numbers.
-func TestSequenceThatBeginsBelowItsEventsIsNoticed(t *testing.T) {
+func TestWaitingEventDoesNotOvertakeNewOnesThatAreLeft(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
-	s := table.scanner(defaults())
-	table.claimNew(s, plenty) // connects
-	table.exec(`insert into outbox.events (sequence, aggregate_type, aggregate_id, event_type, payload)
-		overriding system value values (1000, 'test', '1', 'copied', '{}')`)
-	var claimed []int64
-	for range 4 {
-		claim, _ := table.claimNew(s, plenty)
-		claimed = append(claimed, sequences(claim.Events)...)
-		table.insert(1)
+	o := table.own()
+	table.insert(3)
+	table.insert(1, "bulk", "true")
+	o.request.MaxEvents = 2
+	if claim := o.mustClaim(LaneSearch{ForCapacity, 1}, 1, 2); !claim.MoreNew || !claim.MoreWaiting {
+		t.Errorf("%+v does not say that events are left", claim)
 	}
-	if !slices.Equal(claimed, []int64{1000, 1, 2, 3}) {
-		t.Errorf("claimed %v, want 1000, 1, 2 and 3", claimed)
-	}
+	o.mustClaim(LaneSearch{ForCapacity, 1}, 3, 4)
 }
 
-// The payload arrives unchanged from both columns.
-func TestClaimedColumnsWithEachTypeOfPayload(t *testing.T) {
-	t.Parallel()
-	const given = `{"b": 1e2,  "a":"é", "b": 2}`
-	for _, test := range []struct{ column, contentType string }{
-		{"payload", "application/json"},
-		{"payload_bytes", "application/octet-stream"},
-	} {
-		t.Run(test.column, func(t *testing.T) {
-			t.Parallel()
-			table := newTable(t)
-			s := table.scanner(defaults())
-			table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, `+test.column+`, content_type, headers, routing_key, exchange)
-				values ('order', '17', 'order.placed', $1, null, null, null, null),
-				('order', '17', 'order.placed', $1, 'x/y', '{"traceparent": "00-1"}', 'key', '')`, []byte(given))
-			claim, _ := table.claimNew(s, plenty)
-			if len(claim.Events) != 2 {
-				t.Fatalf("claimed %d", len(claim.Events))
-			}
-			bare, full := claim.Events[0], claim.Events[1]
-			if string(bare.Payload) != given {
-				t.Errorf("payload %s", bare.Payload)
-			}
-			if bare.ContentType != test.contentType || bare.Headers != nil || bare.RoutingKey != nil || bare.Exchange != nil {
-				t.Errorf("got %+v", bare)
-			}
-			if full.ContentType != "x/y" || *full.RoutingKey != "key" || *full.Exchange != "" || !strings.Contains(string(full.Headers), "00-1") {
-				t.Errorf("got %+v", full)
-			}
-			if full.Attempt != 1 || full.AggregateType != "order" || full.AggregateID != "17" || full.Type != "order.placed" {
-				t.Errorf("got %+v", full)
-			}
-		})
-	}
-}
-
-// If the connection is lost during a statement, the method returns an error, and works again later.
-func TestLostConnectionIsAnError(t *testing.T) {
+func TestScheduledEventsWaitForTheirTime(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
-	proxy := stacktest.NewProxy(t, table.url)
-	through := *table
-	through.url = proxy.URL
-	s := through.scanner(defaults())
-	for name, statement := range map[string]func() error{
-		"fresh": func() error { _, _, err := s.ClaimNew(t.Context(), false, plenty); return err },
-		"due":   func() error { _, _, err := s.ClaimDue(t.Context(), TimeLane, false, plenty); return err },
-		"mark": func() error {
-			_, err := s.Mark(t.Context(), []event.Mark{{Status: event.Published}})
-			return err
-		},
-		"renew":  func() error { return s.RenewLeases(t.Context(), []ClaimedEvent{{}}) },
-		"expire": func() error { _, err := s.TakeOver(t.Context(), true); return err },
-		"prune":  func() error { _, _, err := s.Prune(t.Context()); return err },
-	} {
-		table.eventually(name+" works", func() bool { return statement() == nil })
-		lock, err := table.connect().Begin(t.Context())
-		if err == nil {
-			_, err = lock.Exec(t.Context(), "lock table outbox.events in access exclusive mode") // the statements wait for this lock
+	o := table.own()
+	table.insert(3, "available_at", "(array[now() + interval '10 hours', '9999-01-01', 'infinity'])[n]")
+	if dueIn := o.mustClaim(LaneSearch{ForSchedule, 10}).DueIn; len(dueIn) != 1 || dueIn[ForSchedule].Round(time.Hour) != 10*time.Hour {
+		t.Errorf("due in %v, want ten hours", dueIn)
+	}
+	o.request.LookAhead = time.Hour
+	if dueIn := o.mustClaim(nil).DueIn; len(dueIn) > 0 {
+		t.Errorf("due in %v, beyond the look-ahead", dueIn)
+	}
+}
+
+func TestSearchesForParkedEvents(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	park := func(n int, cause WaitsFor, name, key string) {
+		table.insert(n, "waits_for", "'"+string(cause)+"'", "waits_on", "'"+name+"'", "ordering_key", "'"+key+"'", "holds_key", "'"+key+"' <> ''")
+	}
+	park(2, ForKey, "a", "a")         // 1, 2
+	park(1, ForResume, "paused", "a") // 3
+	park(1, ForKey, "a", "a")         // 4
+	park(1, ForOperator, "", "b")     // 5
+	park(1, ForKey, "b", "b")         // 6
+	park(4, ForDestination, "x", "")  // 7 to 10
+	for cause, want := range map[WaitsFor][]Parked{ForKey: {{"a", 1}, {"b", 0}}, ForResume: {{"paused", 3}}, ForDestination: {{"x", 7}}} {
+		if got, more, err := o.FindParked(t.Context(), cause, ""); !slices.Equal(got, want) || more || err != nil {
+			t.Errorf("%s: %v, %t, %v; want %v", cause, got, more, err, want)
 		}
-		if err != nil {
-			t.Fatal(err)
+	}
+	first := o.mustClaim(KeySearch{[]string{"a", "b"}, []int64{0, 0}, 10}, 1, 2).Events
+	then := o.mustClaim(GateSearch{{ForResume, "paused", 0, 10}, {ForDestination, "x", 8, 2}, {ForResume, "x", 0, 10}}, 3, 8, 9).Events
+	got := []uuid.UUID{first[0].Earlier, first[1].Earlier, then[0].Earlier, then[1].Earlier}
+	if want := []uuid.UUID{{}, first[0].ID, first[1].ID, {}}; !slices.Equal(got, want) {
+		t.Errorf("the earlier events are %v, want %v", got, want)
+	}
+}
+
+func TestSkippedEventsAreClaimedByTheirIDs(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.insert(3, "ordering_key", "n")
+	table.exec(`create function keep() returns trigger language plpgsql as $$ begin return null; end $$;
+		create trigger keep before update on outbox.events for each row when (old.sequence = 2) execute function keep()`)
+	locker := table.connect("begin", "select from outbox.events where sequence = 1 for update")
+	for _, c := range o.mustClaim(nil, 3).Skipped {
+		if o.request.SkippedIDs = append(o.request.SkippedIDs, c.ID); c.OrderingKey == "" || c.WaitsFor != ForRelay {
+			t.Errorf("skipped %+v", c)
 		}
-		failed := make(chan error, 1)
-		go func() { failed <- statement() }()
-		table.eventually(name+" waits for the lock", func() bool {
-			select {
-			case err := <-failed: // some statements wait for only half a second
-				t.Logf("%s begins again: %v", name, err)
-				go func() { failed <- statement() }()
-			default:
-			}
-			return one[bool](table, "select exists (select from pg_locks where not granted and relation = 'outbox.events'::regclass)")
-		})
-		proxy.Cut()
-		if err := <-failed; err == nil {
-			t.Errorf("%s: no error", name)
-		}
-		if err := lock.Rollback(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		proxy.Resume(t)
+	}
+	table.execIn(locker, "rollback; drop trigger keep on outbox.events")
+	table.insert(1)
+	o.frontier = Frontier{}
+	o.mustClaim(nil, 4)
+	table.insert(1)
+	o.mustClaim(IDSearch(o.request.SkippedIDs), 1, 2)
+	o.mustClaim(nil, 5)
+}
+
+func TestRefusedClaimChangesNothingAndCanBeListed(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.insert(3)
+	table.exec("alter table outbox.events add check (sequence <> 2 or status = 'PENDING')")
+	if _, err := o.tryClaim(nil); !IsRefusal(err) {
+		t.Errorf("the claim returns %v", err)
+	}
+	o.request.ListOnly = true
+	if skipped := o.mustClaim(nil).Skipped; len(skipped) != 3 {
+		t.Errorf("listed %v", skipped)
 	}
 }

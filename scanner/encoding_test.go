@@ -2,8 +2,8 @@ package scanner
 
 import (
 	"net/url"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
@@ -32,9 +32,9 @@ func tableWithEncoding(t *testing.T, encoding string) *table {
 func TestTextWithoutEncodingArrivesAsItIs(t *testing.T) {
 	t.Parallel()
 	table := tableWithEncoding(t, "SQL_ASCII")
-	s := table.scanner(defaults())
+	o := table.own()
 	table.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload) values ('t', '1', 'a', convert_from('\x2252656ee922','SQL_ASCII')::json)`)
-	if claim, _ := table.claimNew(s, plenty); len(claim.Events) != 1 || string(claim.Events[0].Payload) != "\"Ren\xe9\"" {
+	if claim := o.claim(nil); len(claim.Events) != 1 || string(claim.Events[0].Payload) != "\"Ren\xe9\"" {
 		t.Errorf("claimed %+v", claim.Events)
 	}
 }
@@ -43,17 +43,27 @@ func TestTextWithoutEncodingArrivesAsItIs(t *testing.T) {
 func TestErrorsAreKeptInAnyEncoding(t *testing.T) {
 	t.Parallel()
 	table := tableWithEncoding(t, "LATIN1")
-	s := table.scanner(defaults())
+	o := table.own()
 	table.insert(1)
-	claim, _ := table.claimNew(s, plenty)
+	claim := o.claim(nil)
 	const reason = `no queue is bound to exchange "заказы"`
-	if left := table.mark(s, claim, event.Mark{Status: event.Pending, Delay: time.Hour, Error: reason, Verdict: event.Nacked, Destination: "x/y"}); left != 0 {
-		t.Errorf("%d not written back", left)
+	if left := o.mark(claim, Mark{Status: event.Dead, WaitsFor: ForOperator, Outcome: "returned", Error: reason}); len(left) > 0 {
+		t.Errorf("not marked: %v", left)
 	}
 	if kept := one[string](table, "select last_error from outbox.events"); kept != `no queue is bound to exchange "??????"` {
 		t.Errorf("kept %s", kept)
 	}
-	if n, err := s.RetryWaiting(t.Context(), event.WaitingFilter{Destination: "x/y", Limit: 10}); n != 1 || err != nil {
-		t.Errorf("%d made due, %v", n, err)
+}
+
+func TestAnyErrorTextCanBeStored(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	for _, text := range []string{"x" + strings.Repeat("é", 5000), "broken \xff and \x00 in it", "\xe2\x82"} {
+		table.insert(1)
+		left := o.mark(o.claim(nil), Mark{Status: event.Dead, WaitsFor: ForOperator, Outcome: "returned", Error: text})
+		if size := one[int](table, "select max(octet_length(last_error)) from outbox.events"); len(left) > 0 || size > 1000 {
+			t.Errorf("%.20q: %d bytes were stored; not marked: %v", text, size, left)
+		}
 	}
 }

@@ -11,10 +11,10 @@ func TestOutagesAreKnownInAnyLanguage(t *testing.T) {
 	t.Parallel()
 	ends := &pgconn.PgError{Severity: "ВАЖНО", SeverityUnlocalized: "FATAL", Code: "XX000"}
 	refuses := &pgconn.PgError{Severity: "ОШИБКА", SeverityUnlocalized: "ERROR", Code: "P0001"}
-	if !isOutage(ends) {
+	if IsRefusal(ends) {
 		t.Error("an error that ends the session is taken for an event's fault")
 	}
-	if isOutage(refuses) {
+	if !IsRefusal(refuses) {
 		t.Error("an event's fault is taken for an outage")
 	}
 }

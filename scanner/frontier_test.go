@@ -1,240 +1,153 @@
 package scanner
 
 import (
+	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
-	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
-func TestFrontierAdvances(t *testing.T) {
-	type look struct {
-		snapshot      snapshot
-		begun         int64
-		last, claimed int64
-		cut           bool
-	}
-	open := func(xids ...uint64) snapshot { return snapshot{xmax: 100, openXIDs: xids} }
-	for _, test := range []struct {
-		name  string
-		looks []look
-		next  int64
-		open  map[uint64]int64
+func TestLateCommitIsClaimedWithoutAScan(t *testing.T) {
+	t.Parallel()
+	const savepoint = "savepoint s; insert into other default values; release s;"
+	for name, c := range map[string]struct {
+		statements string
+		search     Search
 	}{
-		{"an empty table", []look{{}}, 1, nil},
-		{
-			"what was claimed is passed, what was only handed out is not: its transaction may not be in the snapshot",
-			[]look{{last: 9, claimed: 5}},
-			6, nil,
+		"new":                  {enqueue, nil},
+		"in a savepoint":       {"savepoint s;" + enqueue + "; release s", nil},
+		"many open savepoints": {enqueue + ";" + strings.Repeat(savepoint, maxTransactionsAboveXmax+10), nil},
+		"bulk":                 {"select outbox.enqueue('test', 1, 'e', '{}', bulk => true)", LaneSearch{ForCapacity, 10}},
+		"scheduled": {
+			"select outbox.enqueue('test', 1, 'e', '{}', available_at => clock_timestamp() + interval '1 s'), pg_sleep(1)", LaneSearch{ForSchedule, 10},
 		},
-		{"what was handed out before the look before is passed", []look{{last: 9, claimed: 5}, {last: 12}}, 10, nil},
-		{
-			"a transaction that an earlier look did not see commits above what was handed out before that look",
-			[]look{{last: 9, claimed: 9}, {last: 12, snapshot: open(7)}},
-			10,
-			map[uint64]int64{7: 10},
-		},
-		{
-			"one that was open at the first look may commit anywhere",
-			[]look{{last: 9, claimed: 9, snapshot: open(7)}, {last: 12}, {last: 12}},
-			13, nil,
-		},
-		{
-			"it keeps its position for as long as it is open",
-			[]look{{snapshot: open(7)}, {last: 12, claimed: 12, snapshot: open(7)}, {last: 90, claimed: 90, snapshot: open(7, 8)}},
-			91,
-			map[uint64]int64{7: 1, 8: 13},
-		},
-		{
-			"one that had begun beyond the snapshot's xmax is open too",
-			[]look{{last: 9, claimed: 9}, {last: 12, snapshot: snapshot{xmax: 100}, begun: 2}},
-			10,
-			map[uint64]int64{100: 10, 101: 10},
-		},
-		{
-			"too many of them, and it stays",
-			[]look{{last: 9, claimed: 9}, {last: 5000, claimed: 5000, begun: 1001}},
-			10,
-			map[uint64]int64{},
-		},
-		{"a look that was cut short passes only what it claimed", []look{{last: 9, claimed: 5, cut: true}, {last: 9, claimed: 7, cut: true}}, 8, nil},
 	} {
-		t.Run(test.name, func(t *testing.T) {
-			f := frontier{}
-			for _, l := range test.looks {
-				f = f.after(&poll{snapshot: l.snapshot, aboveXmax: l.begun, lastSequence: l.last, highestChanged: l.claimed, limited: l.cut})
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			table := newTable(t)
+			table.exec("create table other ()")
+			o := table.own()
+			o.claim(nil)
+			writer := table.connect("begin", c.statements)
+			o.mustClaim(c.search)
+			for n := range int64(4) {
+				table.insert(1)
+				o.mark(o.mustClaim(c.search, n+2), published)
 			}
-			if f.nextSequence != test.next {
-				t.Errorf("the next claim starts at %d, want %d", f.nextSequence, test.next)
-			}
-			open := map[uint64]int64{}
-			for xid, transaction := range f.openTransactions {
-				open[xid] = transaction.lowestSequence
-			}
-			if test.open != nil && !maps.Equal(open, test.open) {
-				t.Errorf("open transactions %v, want %v", open, test.open)
+			table.execIn(writer, "commit")
+			if o.markAll(c.search, published)+o.markAll(c.search, published) != 1 { // the first claim may only see that it is due
+				t.Error("the event was not claimed")
 			}
 		})
 	}
 }
 
-// This test runs a model of PostgreSQL with random steps. Transactions get an id, then sequence numbers, and end in any order. Relays claim
-// events, with other steps between the snapshot and the end of a claim. The frontier must never pass an event that a snapshot shows and
-// that is not claimed.
-func TestFrontierPassesNothingThatIsVisible(t *testing.T) {
-	for seed := range uint64(500) {
-		m := &model{random: rand.New(rand.NewPCG(seed, 0)), nextXid: 3, lastEnded: 2, rows: map[int64]*row{}}
-		for range 1 + m.random.IntN(3) {
-			m.relays = append(m.relays, &modelRelay{frontier: frontier{}})
-		}
-		for range 300 {
-			m.step()
-		}
-		for len(m.transactions) > 0 {
-			m.end(m.random.IntN(len(m.transactions)))
-		}
-		r := m.relays[0] // the other relays may be dead
-		m.finish(r)
-		for range 10 + 2*len(m.rows) { // enough claims for all events, although some find nothing
-			m.begin(r)
-			m.finish(r)
-		}
-		for sequence, row := range m.rows {
-			if row.committed && !row.claimed {
-				m.problem = fmt.Sprintf("event %d was committed and never claimed", sequence)
+func TestEveryCommitIsClaimedWithoutAScan(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	var writers sync.WaitGroup
+	for range 6 {
+		conn := table.connect()
+		writers.Go(func() {
+			for range 150 {
+				if err := writeRandomly(t, conn); err != nil {
+					t.Error(err)
+				}
 			}
+		})
+	}
+	done := make(chan struct{})
+	go func() { writers.Wait(); close(done) }()
+	for isWriting := true; isWriting; {
+		select {
+		case <-done:
+			isWriting = false
+		default:
 		}
-		if m.problem != "" {
-			t.Fatalf("seed %d: %s", seed, m.problem)
-		}
+		o.request.MaxEvents = 1 + rand.N(20)
+		o.mark(o.claim([]Search{nil, LaneSearch{ForCapacity, 3}, IDSearch{}}[rand.N(3)]), published)
+	}
+	o.mark(o.claim(nil), published)
+	o.markAll(LaneSearch{ForCapacity, 100}, published)
+	if left := one[[]int64](table, "select array(select sequence from outbox.events where status <> 'PUBLISHED')"); len(left) > 0 {
+		t.Errorf("the events %v were never claimed", left)
 	}
 }
 
-type model struct {
-	random       *rand.Rand
-	nextXid      uint64
-	lastEnded    uint64 // the highest xid that has ended
-	sequence     int64
-	transactions []*modelTransaction
-	rows         map[int64]*row
-	relays       []*modelRelay
-	problem      string
+// writeRandomly runs a transaction that inserts events, uses savepoints, takes its time, and may be rolled back.
+func writeRandomly(t *testing.T, conn *pgx.Conn) error {
+	steps := []string{
+		enqueue, enqueue, "savepoint s;" + enqueue, "savepoint s;" + enqueue + "; rollback to s", "select pg_sleep(random() ^ 8 / 10)",
+		"select outbox.enqueue('test', 1, 'e', '{}', bulk => true)",
+	}
+	script := "begin;"
+	for range 1 + rand.N(4) {
+		script += steps[rand.N(len(steps))] + ";"
+	}
+	_, err := conn.Exec(t.Context(), fmt.Sprint(script, []string{"commit", "commit", "commit", "rollback"}[rand.N(4)]))
+	return err
 }
 
-type row struct{ committed, claimed bool }
-
-type modelTransaction struct {
-	xid  uint64
-	rows []int64
-}
-
-type modelRelay struct {
-	frontier frontier
-	look     *modelLook // the claim that is under way, or nil
-}
-
-type modelLook struct {
-	snapshot snapshot
-	visible  []int64
-	start    int64
-	limit    int
-	begun    int64
-	last     int64
-}
-
-func (m *model) step() {
-	switch m.random.IntN(10) {
-	case 0, 1:
-		m.transactions = append(m.transactions, &modelTransaction{xid: m.nextXid})
-		m.nextXid++
-	case 2, 3, 4:
-		if len(m.transactions) > 0 {
-			tx := m.transactions[m.random.IntN(len(m.transactions))]
-			m.sequence++
-			tx.rows = append(tx.rows, m.sequence)
-			m.rows[m.sequence] = &row{}
-		}
-	case 5, 6:
-		if n := len(m.transactions); n > 0 && m.random.IntN(8) < n { // so that some transactions stay open for long
-			m.end(m.random.IntN(n))
-		}
-	default:
-		r := m.relays[m.random.IntN(len(m.relays))]
-		if r.look == nil {
-			m.begin(r)
-		} else {
-			m.finish(r)
-		}
+func TestSequenceOrClockThatGoesBackIsNoticed(t *testing.T) {
+	t.Parallel()
+	for name, goBack := range map[string]func(*table, *owner){
+		"setval": func(table *table, _ *owner) { table.exec("select setval('outbox.events_sequence_seq', 3)") },
+		"restart that has caught up": func(table *table, _ *owner) {
+			table.exec("truncate outbox.events restart identity")
+			table.insert(20)
+		},
+		"clock": func(_ *table, o *owner) { o.frontier.floor.time = o.frontier.floor.time.Add(time.Hour) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			table := newTable(t)
+			o := table.own()
+			table.insert(10)
+			o.markAll(nil, published)
+			goBack(table, o)
+			table.insert(1)
+			if _, err := o.tryClaim(nil); !errors.Is(err, ErrWentBack) {
+				t.Errorf("the claim returns %v", err)
+			}
+			table.ownWith(o.Scanner, o.request.Term+1).markAll(nil, published)
+			if n := one[int](table, "select count(*) from outbox.events where status <> 'PUBLISHED' or attempts <> 1"); n > 0 {
+				t.Errorf("the next term has left or charged %d events", n)
+			}
+		})
 	}
 }
 
-func (m *model) end(i int) {
-	commit := m.random.IntN(5) > 0
-	for _, sequence := range m.transactions[i].rows {
-		m.rows[sequence].committed = commit
-	}
-	m.lastEnded = max(m.lastEnded, m.transactions[i].xid)
-	m.transactions = slices.Delete(m.transactions, i, i+1)
+// Rows that were copied with their numbers must not move the frontier beyond the sequence.
+func TestCopiedEventsHideNoNewOnes(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.exec(`insert into outbox.events (sequence, aggregate_type, aggregate_id, event_type, payload, status) overriding system value
+		values (1000, 't', '1', 'copied', '{}', 'FAILED'), (1001, 't', '1', 'copied', '{}', 'PUBLISHING')`)
+	o.mark(o.mustClaim(nil, 1000, 1001), published)
+	o.mustClaim(nil)
+	table.insert(1)
+	o.mustClaim(nil, 1)
 }
 
-// begin starts a claim. It takes a snapshot as PostgreSQL's GetSnapshotData does: xmax is one above the highest transaction id that has
-// ended. It determines the start as statement/claim_new.sql does.
-func (m *model) begin(r *modelRelay) {
-	xmax := m.lastEnded + 1
-	look := &modelLook{snapshot: snapshot{xmin: xmax, xmax: xmax}, start: r.frontier.nextSequence, limit: 1 + m.random.IntN(6)}
-	for _, tx := range m.transactions {
-		if tx.xid < xmax {
-			look.snapshot.xmin = min(look.snapshot.xmin, tx.xid)
-			look.snapshot.openXIDs = append(look.snapshot.openXIDs, tx.xid)
-		}
+func TestScanFindsEventsBehindTheFrontier(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.insert(10)
+	o.markAll(nil, published)
+	table.exec(`update outbox.events set status = 'PENDING', published_at = null, finished_at = null, available_at = now() - interval '1 day',
+		waits_for = case sequence when 1 then 'relay' else 'time' end where sequence <= 2`)
+	found, err := o.Scan(t.Context(), &o.request.Visit)
+	if err != nil || !found.HasNew || found.DueIn[ForTime] > -23*time.Hour || len(found.Parked) > 0 {
+		t.Fatalf("%+v, %v", found, err)
 	}
-	for sequence, row := range m.rows {
-		if row.committed {
-			look.visible = append(look.visible, sequence)
-		}
-	}
-	slices.Sort(look.visible)
-	for xid, open := range r.frontier.openTransactions {
-		if xid < xmax && !slices.Contains(look.snapshot.openXIDs, xid) {
-			look.start = min(look.start, open.lowestSequence)
-		}
-	}
-	look.begun, look.last = int64(m.nextXid-xmax), m.sequence
-	r.look = look
-}
-
-// finish claims the events that the snapshot shows and that no other relay has claimed since. It checks that the frontier passes none of
-// them.
-func (m *model) finish(r *modelRelay) {
-	look := r.look
-	r.look = nil
-	if look == nil {
-		return
-	}
-	if m.random.IntN(2) == 0 { // PostgreSQL may read begun and last at any moment of the statement
-		look.begun = int64(m.nextXid - look.snapshot.xmax)
-	}
-	if m.random.IntN(2) == 0 {
-		look.last = m.sequence
-	}
-	var claimed int64
-	n := 0
-	for _, sequence := range look.visible {
-		if sequence >= look.start && !m.rows[sequence].claimed && n < look.limit {
-			m.rows[sequence].claimed = true
-			claimed, n = sequence, n+1
-		}
-	}
-	if n > 0 { // the claim is a transaction of its own
-		m.lastEnded = m.nextXid
-		m.nextXid++
-	}
-	cut := n == look.limit
-	r.frontier = r.frontier.after(&poll{snapshot: look.snapshot, aboveXmax: look.begun, lastSequence: look.last, highestChanged: claimed, limited: cut})
-	for _, sequence := range look.visible {
-		if !m.rows[sequence].claimed && (!cut || sequence < r.frontier.nextSequence) {
-			m.problem = fmt.Sprintf("a look saw event %d, did not claim it, and goes on at %d", sequence, r.frontier.nextSequence)
-		}
-	}
+	o.frontier.Include(found)
+	o.mustClaim(LaneSearch{ForTime, 10}, 1, 2)
 }

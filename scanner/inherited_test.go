@@ -3,7 +3,7 @@ package scanner
 import (
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // A user's table may inherit from the events table, such as an archive. Its rows can have the same ctid as events. The relay must neither
@@ -24,14 +24,15 @@ func TestInheritedRowsAreNoEvents(t *testing.T) {
 		t.Errorf("gauges %+v, %v; want no waiting event", gauges, err)
 	}
 	table.insert(100)
-	claim, _ := table.claimNew(s, plenty)
+	relay := table.ownWith(s, FirstTerm())
+	claim := relay.claim(nil)
 	if len(claim.Events) != 100 || claim.Events[0].Type != "test.event" {
 		t.Errorf("claimed %d events, want the 100 of the outbox", len(claim.Events))
 	}
-	if lost := table.mark(s, claim, event.Mark{Status: event.Published}); lost != 0 {
-		t.Errorf("%d not marked", lost)
+	if lost := relay.mark(claim, published); len(lost) > 0 {
+		t.Errorf("not marked: %v", lost)
 	}
-	table.eventually("all events are pruned", func() bool {
+	stacktest.Eventually(t, "all events are pruned", func() bool {
 		if _, _, err := s.Prune(t.Context()); err != nil {
 			t.Fatal(err)
 		}

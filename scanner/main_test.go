@@ -3,9 +3,11 @@ package scanner
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -44,30 +46,38 @@ func tableIn(tb testing.TB, url string) *table {
 	return t
 }
 
-// connect returns a connection that is closed at the end of the test.
-func (t *table) connect() *pgx.Conn {
+// connect opens a session, and executes statements in it. The session ends with the test.
+func (t *table) connect(statements ...string) *pgx.Conn {
 	t.tb.Helper()
 	conn, err := pgx.Connect(t.tb.Context(), t.url)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
 	t.tb.Cleanup(func() { _ = conn.Close(context.Background()) })
+	t.execIn(conn, strings.Join(statements, ";"))
 	return conn
 }
 
-func defaults() Options {
-	return Options{MaxEventBytes: 512 << 20, Schema: "outbox", Lease: time.Minute, MaxAttempts: 20, Retention: 72 * time.Hour}
+func (t *table) execIn(conn *pgx.Conn, sql string) {
+	t.tb.Helper()
+	if _, err := conn.Exec(t.tb.Context(), sql); err != nil {
+		t.tb.Fatalf("%s: %v", sql, err)
+	}
 }
 
-func (t *table) scanner(o Options) *Scanner { return t.scannerWith(DatabaseOptions{}, o) }
+func defaults() Options {
+	return Options{MaxEventBytes: 512 << 20, Schema: "outbox", Lease: time.Minute, Instance: "here/1", Retention: 72 * time.Hour}
+}
 
-func (t *table) scannerWith(dbOptions DatabaseOptions, o Options) *Scanner {
+func (t *table) scanner(o Options) *Scanner { return t.scannerWith(false, o) }
+
+func (t *table) scannerWith(behindPooler bool, o Options) *Scanner {
 	t.tb.Helper()
 	pool, err := connection.ParseDatabaseURL(t.url)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
-	db, err := OpenDatabase(t.tb.Context(), pool, dbOptions)
+	db, err := OpenDatabase(t.tb.Context(), pool, behindPooler)
 	if err != nil {
 		t.tb.Fatal(err)
 	}
@@ -98,12 +108,6 @@ func (t *table) insert(n int, columnsAndValues ...string) {
 		select 'test', n::text, 'test.event', '{}'`+values+` from generate_series(1, $1) n`, n)
 }
 
-// insertDue inserts n events that were scheduled, and whose time has come.
-func (t *table) insertDue(n int, columnsAndValues ...string) {
-	t.tb.Helper()
-	t.insert(n, append(columnsAndValues, "waits_for", "'time'", "due_at", "now()", "ordered_from", "now()")...)
-}
-
 // one returns the result of a query with one row and one column.
 func one[T any](t *table, sql string, args ...any) (value T) {
 	t.tb.Helper()
@@ -113,70 +117,92 @@ func one[T any](t *table, sql string, args ...any) (value T) {
 	return value
 }
 
-// eventually waits until is returns true.
-func (t *table) eventually(what string, is func() bool) {
-	t.tb.Helper()
-	stacktest.Eventually(t.tb, what, is)
+// enqueue is a statement that inserts one event.
+const enqueue = "select outbox.enqueue('test', 1, 'test.event', '{}')"
+
+// owner is a relay during one term.
+type owner struct {
+	*Scanner
+	tb       testing.TB
+	frontier Frontier
+	request  Request // for each claim; its limits are high
 }
 
-var plenty = Limit{Events: 10_000, Bytes: 1 << 30}
+// own lets a new relay take the outbox over.
+func (t *table) own() *owner { return t.ownWith(t.scanner(defaults()), FirstTerm()) }
 
-func (t *table) claimNew(s *Scanner, limit Limit) (Claim, DatabaseState) {
+func (t *table) ownWith(s *Scanner, term Term) *owner {
 	t.tb.Helper()
-	claim, look, err := s.ClaimNew(t.tb.Context(), false, limit)
+	stacktest.Eventually(t.tb, "the takeover succeeds", func() bool {
+		previous, err := s.ReadOwner(t.tb.Context())
+		check(t.tb, err)
+		ok, err := s.TakeOver(t.tb.Context(), previous.Term, term, time.Minute)
+		check(t.tb, err)
+		return ok
+	})
+	return &owner{Scanner: s, tb: t.tb, request: Request{
+		Visit:     Visit{Term: term, ValidFor: time.Minute, LookAhead: 1000 * time.Hour},
+		MaxEvents: 2000, MaxBytes: 1 << 30, AloneAfter: 2, MaxTakeovers: 5,
+	}}
+}
+
+func (o *owner) tryClaim(search Search) (Claim, error) {
+	r := o.request
+	r.Search = search
+	return o.Claim(o.tb.Context(), &o.frontier, &r)
+}
+
+func (o *owner) claim(search Search) Claim {
+	o.tb.Helper()
+	claim, err := o.tryClaim(search)
+	check(o.tb, err)
+	return claim
+}
+
+// mustClaim claims events, and checks their sequence numbers.
+func (o *owner) mustClaim(search Search, want ...int64) Claim {
+	o.tb.Helper()
+	claim := o.claim(search)
+	var got []int64
+	for i := range claim.Events {
+		got = append(got, claim.Events[i].Sequence)
+	}
+	if !slices.Equal(got, want) {
+		o.tb.Fatalf("claimed %v, want %v", got, want)
+	}
+	return claim
+}
+
+var (
+	published = Mark{Status: event.Published, WaitsFor: ForNothing}
+	dead      = Mark{Status: event.Dead, WaitsFor: ForOperator, HoldsKey: true}
+)
+
+// mark gives all events of a claim the same mark, and returns the errors of those that were not changed.
+func (o *owner) mark(claim Claim, mark Mark) map[uuid.UUID]error {
+	o.tb.Helper()
+	var marks []*Mark
+	for i := range claim.Events {
+		mark.ID, mark.ClaimID, mark.ConfirmedAt = claim.Events[i].ID, claim.ID, time.Now()
+		marks = append(marks, new(mark))
+	}
+	unmarked, err := o.Mark(o.tb.Context(), o.request.Term, marks)
+	check(o.tb, err)
+	return unmarked
+}
+
+// markAll claims and marks events until a claim finds none, and returns their number.
+func (o *owner) markAll(search Search, mark Mark) (n int) {
+	o.tb.Helper()
+	for claim := o.claim(search); len(claim.Events) > 0; claim = o.claim(search) {
+		n += len(claim.Events) - len(o.mark(claim, mark))
+	}
+	return n
+}
+
+func check(tb testing.TB, err error) {
+	tb.Helper()
 	if err != nil {
-		t.tb.Fatal(err)
+		tb.Fatal(err)
 	}
-	return claim, look
-}
-
-// claimDue claims from the first lane that has due events.
-func (t *table) claimDue(s *Scanner, suspects bool) Claim {
-	t.tb.Helper()
-	for lane := range Lane(len(laneNames)) {
-		claim, _, err := s.ClaimDue(t.tb.Context(), lane, suspects, plenty)
-		if err != nil {
-			t.tb.Fatal(err)
-		}
-		if len(claim.Events)+len(claim.HeldKeys) > 0 {
-			return claim
-		}
-	}
-	return Claim{}
-}
-
-func (t *table) expireLeases(s *Scanner) []TakenEvent {
-	t.tb.Helper()
-	expired, err := s.TakeOver(t.tb.Context(), true)
-	if err != nil {
-		t.tb.Fatal(err)
-	}
-	return expired.Events
-}
-
-// mark marks all events of a claim with the same outcome, and returns the number of those that were not changed.
-func (t *table) mark(s *Scanner, claim Claim, outcome event.Mark) int {
-	t.tb.Helper()
-	var marks []event.Mark
-	for _, e := range claim.Events {
-		outcome.ID, outcome.ClaimID = e.ID, claim.ID
-		marks = append(marks, outcome)
-	}
-	lost := 0
-	for part := range slices.Chunk(marks, 2000) { // as many as a relay marks together, because a statement has a time limit
-		unmarked, err := s.Mark(t.tb.Context(), part)
-		if err != nil {
-			t.tb.Fatal(err)
-		}
-		lost += len(unmarked)
-	}
-	return lost
-}
-
-func sequences(events []event.Event) []int64 {
-	var list []int64
-	for _, e := range events {
-		list = append(list, e.Sequence)
-	}
-	return list
 }

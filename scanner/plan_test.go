@@ -35,6 +35,13 @@ func TestPlansWalkTheirIndexesOnly(t *testing.T) {
 	t.Run("statistics of an hour ago", func(t *testing.T) { checkPlans(t, table) })
 	table.exec("vacuum analyze outbox.events")
 	t.Run("most published", func(t *testing.T) { checkPlans(t, table) })
+	table.insert(20_000, "waits_for", "'key'", "waits_on", "'hot'", "ordering_key", "'hot'", "holds_key", "true")
+	table.exec("analyze outbox.events")
+	t.Run("many held", func(t *testing.T) { checkPlans(t, table) })
+	table.insert(20_000, "waits_for", "'destination'", "waits_on", "'test.event'")
+	table.insert(20_000, "bulk", "true", "ordering_key", "n")
+	table.exec("analyze outbox.events")
+	t.Run("many wait", func(t *testing.T) { checkPlans(t, table) })
 }
 
 func checkPlans(t *testing.T, table *table) {
@@ -54,22 +61,55 @@ func checkPlans(t *testing.T, table *table) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close(context.Background()) }()
-	all := reflect.ValueOf(*statements)
-	for i := range all.NumField() {
-		name := all.Type().Field(i).Name
-		counts := name == "Gauges" // gauges.sql has a limit, so it may read a whole index
-		for _, problem := range problems(explain(t, conn, all.Field(i).String()), "") {
-			if !counts || !strings.HasPrefix(problem, "walks all of ") {
+	for name, text := range statementsByName(statements) {
+		var used []string
+		for _, problem := range problems(explain(t, conn, text), &used) {
+			if name != "Gauges" || !strings.HasPrefix(problem, "walks all of ") { // gauges.sql has a limit, so it may read a whole index
 				t.Errorf("%s: %s", name, problem)
 			}
 		}
+		slices.Sort(used)
+		if got := strings.Join(used, " "); got != wantedIndexes[name] && name != "Gauges" {
+			t.Errorf("%s uses the indexes %q, want %q", name, got, wantedIndexes[name])
+		}
 	}
+}
+
+// wantedIndexes lists the index of each search in a statement, without "events_".
+var wantedIndexes = map[string]string{
+	"Claim new":     "by_key due new",
+	"Claim lane":    "by_key due due new",
+	"Claim gates":   "by_key due new parked",
+	"Claim keys":    "by_key by_key due new",
+	"Claim ids":     "by_key due pkey",
+	"Mark":          "pkey pkey",
+	"MarkPublished": "pkey",
+	"Scan":          "due new parked",
+	"FindParked":    "by_key parked",
+	"FindPrunable":  "finished",
+	"Prune":         "pkey",
+}
+
+// statementsByName returns the texts of all statements, with numbered parameters.
+func statementsByName(statements *sql.Statements) map[string]string {
+	texts := map[string]string{}
+	for field, value := range reflect.ValueOf(*statements).Fields() {
+		if value.Kind() == reflect.String {
+			texts[field.Name] = value.String()
+		}
+	}
+	for search, text := range statements.Claim {
+		texts["Claim "+search] = text
+	}
+	for name, text := range texts {
+		texts[name], _, _ = pgx.NamedArgs{}.RewriteQuery(context.Background(), nil, text, nil)
+	}
+	return texts
 }
 
 type plan struct {
 	NodeType  string `json:"Node Type"`
 	Relation  string `json:"Relation Name"`
-	Subplan   string `json:"Subplan Name"`
 	Index     string `json:"Index Name"`
 	IndexCond string `json:"Index Cond"`
 	Plans     []plan
@@ -78,7 +118,6 @@ type plan struct {
 // explain returns the generic plan, which is used for every execution because of the setting force_generic_plan.
 func explain(t *testing.T, conn *pgx.Conn, statement string) plan {
 	t.Helper()
-	statement, _, _ = pgx.NamedArgs{}.RewriteQuery(t.Context(), conn, statement, nil)
 	description, err := conn.Prepare(t.Context(), "described", statement)
 	if err == nil {
 		_, err = conn.Exec(t.Context(), "prepare p as "+statement, pgx.QueryExecModeSimpleProtocol)
@@ -88,7 +127,10 @@ func explain(t *testing.T, conn *pgx.Conn, statement string) plan {
 	}
 	nulls := strings.TrimSuffix(strings.Repeat("null, ", len(description.ParamOIDs)), ", ")
 	var answer []byte
-	err = conn.QueryRow(t.Context(), "explain (format json) execute p("+nulls+")", pgx.QueryExecModeSimpleProtocol).Scan(&answer)
+	if nulls != "" {
+		nulls = "(" + nulls + ")"
+	}
+	err = conn.QueryRow(t.Context(), "explain (format json) execute p"+nulls, pgx.QueryExecModeSimpleProtocol).Scan(&answer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,24 +147,24 @@ func explain(t *testing.T, conn *pgx.Conn, statement string) plan {
 	return plans[0].Plan
 }
 
-// problems returns descriptions of the nodes that read more of the table than necessary.
-func problems(p plan, subplan string) (found []string) {
-	if p.Subplan != "" {
-		subplan = p.Subplan
-	}
-	harmless := []string{"ModifyTable", "Index Scan", "Index Only Scan", "Tid Scan", "Tid Range Scan"}
+// problems describes the nodes that read more of the table than necessary, and adds the table's indexes to used.
+func problems(p plan, used *[]string) (found []string) {
+	harmless := []string{"ModifyTable", "Index Scan", "Index Only Scan", "Tid Scan"}
 	switch {
 	case p.Relation == "events" && !slices.Contains(harmless, p.NodeType):
-		found = append(found, p.NodeType+" of the table in "+subplan)
-	case p.Relation == "events" && p.Index != "" && p.IndexCond == "":
-		found = append(found, "walks all of "+p.Index+" in "+subplan)
+		found = append(found, p.NodeType+" of the table")
+	case p.Relation == "events" && p.Index != "" && p.IndexCond == "" && p.Index != "events_new": // a scan reads this one from its start
+		found = append(found, "walks all of "+p.Index)
 	case p.NodeType == "Hash Join" || p.NodeType == "Merge Join":
-		found = append(found, p.NodeType+" in "+subplan)
-	case strings.Contains(p.NodeType, "Sort") && slices.Contains([]string{"CTE candidates"}, subplan):
-		found = append(found, "sorts the backlog in "+subplan)
+		found = append(found, p.NodeType)
+	case p.NodeType == "Sort" && p.Plans[0].Relation == "events" && p.Plans[0].Index != "events_pkey":
+		found = append(found, "sorts all that it finds in "+p.Plans[0].Index)
+	}
+	if name, ok := strings.CutPrefix(p.Index, "events_"); ok {
+		*used = append(*used, name)
 	}
 	for _, below := range p.Plans {
-		found = append(found, problems(below, subplan)...)
+		found = append(found, problems(below, used)...)
 	}
 	return found
 }

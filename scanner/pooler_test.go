@@ -20,7 +20,11 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = pooler.Close() })
 	db.url = pooler.URL
-	s := db.scannerWith(DatabaseOptions{ManyOutboxes: true}, defaults())
+	s := db.scannerWith(false, defaults())
+	db.insert(3)
+	if n := db.ownWith(s, FirstTerm()).markAll(nil, published); n != 3 || !s.db.behindPooler.Load() {
+		t.Errorf("%d of 3 events were published; the pooler was detected: %t", n, s.db.behindPooler.Load())
+	}
 	const known, unknown = "select 1 from outbox.events", "select 2 from outbox.events"
 	if _, err := exec(t.Context(), s.queryOnce, known, nil); err != nil {
 		t.Fatal(err)

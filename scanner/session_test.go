@@ -17,7 +17,7 @@ func TestSettingsForOthersDoNotReachAStatement(t *testing.T) {
 	}
 	const query = `select current_setting('transaction_isolation'), coalesce(current_setting('transaction_timeout', true), '0'), current_setting('enable_seqscan')`
 	for _, pooled := range []bool{false, true} {
-		s := table.scannerWith(DatabaseOptions{BehindPooler: pooled}, defaults())
+		s := table.scannerWith(pooled, defaults())
 		for range 2 {
 			var isolation, timeout, seqscan string
 			err := s.query(t.Context(), query, nil, func(rows pgx.Rows) error {

@@ -1,0 +1,131 @@
+package scanner
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+)
+
+func TestOnlyOneRelayTakesOver(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	first, s := table.own(), table.scanner(defaults())
+	term := FirstTerm()
+	for _, c := range []struct {
+		previous, next Term
+		want           bool
+	}{{0, term, false}, {first.request.Term, term, true}, {first.request.Term, FirstTerm(), false}} {
+		if ok, err := s.TakeOver(t.Context(), c.previous, c.next, time.Hour); ok != c.want || err != nil {
+			t.Errorf("%+v: %t, %v", c, ok, err)
+		}
+	}
+	check(t, first.Heartbeat(t.Context(), first.request.Term, -time.Hour))
+	resigned, _ := first.Resign(t.Context(), first.request.Term)
+	if got, err := s.ReadOwner(t.Context()); err != nil || resigned || got.Term != term || got.ValidForSeconds < 600 {
+		t.Errorf("the previous owner has changed the owner to %+v, %v", got, err)
+	}
+	resigned, _ = s.Resign(t.Context(), term)
+	if got, err := s.ReadOwner(t.Context()); err != nil || !resigned || got.Term != 0 {
+		t.Errorf("the owner is %+v after it has resigned, %v", got, err)
+	}
+}
+
+func TestTermThatIsOverCanOnlyMarkAsPublished(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	old := table.own()
+	table.insert(1)
+	first := old.mustClaim(nil, 1)
+	table.insert(1)
+	second := old.mustClaim(nil, 2)
+	table.insert(1)
+	next := table.own()
+	_, claimErr := old.tryClaim(nil)
+	_, scanErr := old.Scan(t.Context(), &old.request.Visit)
+	if !errors.Is(claimErr, ErrTermOver) || !errors.Is(scanErr, ErrTermOver) {
+		t.Errorf("the claim returns %v, and the scan %v", claimErr, scanErr)
+	}
+	if len(old.mark(first, published)) != 0 || len(old.mark(second, dead)) != 1 {
+		t.Error("want the first event PUBLISHED, and the second unchanged")
+	}
+	if e := next.mustClaim(nil, 2, 3).Events; e[0].Takeovers != 1 || e[0].Attempt != 1 || e[1].Takeovers != 0 {
+		t.Errorf("claimed %+v", e)
+	}
+	if err := old.mark(second, published)[second.Events[0].ID]; !errors.Is(err, ErrClaimLost) {
+		t.Errorf("the mark of an event that was claimed again returns %v", err)
+	}
+}
+
+func TestTakeoverWaitsForARunningClaim(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	old, s := table.own(), table.scanner(defaults())
+	table.insert(1)
+	table.exec(`create table slow as select;
+		create function slow() returns trigger language plpgsql as $$
+		begin while exists (select from public.slow) loop perform pg_sleep(0.01); end loop; return new; end $$;
+		create trigger slow before update on outbox.events for each row execute function slow()`)
+	old.claimTimeout = stacktest.Timeout
+	claimed := make(chan error)
+	go func() { _, err := old.tryClaim(nil); claimed <- err }()
+	stacktest.Eventually(t, "the claim runs", func() bool {
+		return one[bool](table, "select count(*) > 0 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'")
+	})
+	if ok, err := s.TakeOver(t.Context(), old.request.Term, FirstTerm(), time.Minute); ok || err != nil {
+		t.Errorf("the takeover returns %t, %v", ok, err)
+	}
+	table.exec("delete from slow")
+	check(t, <-claimed)
+	table.own().mustClaim(nil, 1)
+}
+
+func TestTakeoverEndsTheSessionOfAFrozenOwner(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	table.own()
+	frozen := table.connect("begin", "select from outbox.owner for share")
+	table.own()
+	if frozen.Ping(t.Context()) == nil {
+		t.Error("the session goes on")
+	}
+}
+
+func TestExpiredLeaseIsClaimedAgain(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.insert(2)
+	first := o.mustClaim(nil, 1, 2)
+	table.exec("update outbox.events set claim_expires_at = now() where sequence = 2")
+	o.frontier = Frontier{}
+	if e := o.mustClaim(nil, 2).Events[0]; e.Attempt != 1 || e.Takeovers != 0 {
+		t.Errorf("claimed %+v", e)
+	}
+	if lost := o.mark(first, dead); len(lost) != 1 || !errors.Is(lost[first.Events[1].ID], ErrClaimLost) {
+		t.Errorf("not marked: %v", lost)
+	}
+}
+
+func TestEventThatKillsItsRelaysIsClaimedAloneAndThenNotRead(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	table.insert(2)
+	for range 3 {
+		table.own().mustClaim(nil, 1, 2)
+	}
+	for takeovers := 3; takeovers <= 5; takeovers++ {
+		if e := table.own().mustClaim(nil, 1).Events[0]; e.Takeovers != takeovers || (e.Payload == nil) != (takeovers == 5) {
+			t.Errorf("after %d takeovers: %+v", takeovers, e)
+		}
+	}
+	o := table.own()
+	table.insert(1)
+	o.mark(o.mustClaim(nil, 1), dead)
+	o.mark(o.mustClaim(nil, 2), Mark{Status: event.Failed, WaitsFor: ForTime})
+	if e := o.mustClaim(LaneSearch{ForTime, 10}, 2, 3).Events[0]; e.Takeovers != 0 {
+		t.Errorf("%d takeovers count after a mark", e.Takeovers)
+	}
+}
