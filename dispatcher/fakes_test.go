@@ -1,0 +1,149 @@
+package dispatcher
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+var (
+	acked    = event.Outcome{Verdict: event.Acked}
+	nacked   = event.Outcome{Verdict: event.Nacked, Reason: "the queue is full"}
+	returned = event.Outcome{Verdict: event.Returned, Reason: "no queue", Code: 312}
+	timedOut = event.Outcome{Verdict: event.Unknown, Reason: "no confirm", TimedOut: true}
+)
+
+// answerFunc returns the outcome of an event. It may block until ctx is done.
+type answerFunc = func(ctx context.Context, e *event.Event) event.Outcome
+
+// fakeBroker acks all events, unless a test has told it otherwise.
+type fakeBroker struct {
+	mu     sync.Mutex
+	ready  chan struct{}
+	answer answerFunc
+	onSend func(*event.Event) // may be set before a relay starts
+	sent   []event.Event
+}
+
+func newFakeBroker() *fakeBroker {
+	b := &fakeBroker{ready: make(chan struct{}), onSend: func(*event.Event) {}}
+	close(b.ready)
+	b.answerType("", acked)
+	return b
+}
+
+func (b *fakeBroker) Ready() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.ready
+}
+
+func (b *fakeBroker) Publish(_ context.Context, events []event.Event) Await {
+	b.mu.Lock()
+	b.sent = append(b.sent, events...)
+	answer := b.answer
+	b.mu.Unlock()
+	for i := range events {
+		b.onSend(&events[i])
+	}
+	return func(ctx context.Context) (outcomes []event.Outcome) {
+		for i := range events {
+			outcomes = append(outcomes, answer(ctx, &events[i]))
+		}
+		return outcomes
+	}
+}
+
+// disconnect makes the broker not ready, until reconnect is called.
+func (b *fakeBroker) disconnect() (reconnect func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	ready := make(chan struct{})
+	b.ready = ready
+	return func() { close(ready) }
+}
+
+// answerWith sets the outcomes of the events that are sent from now on.
+func (b *fakeBroker) answerWith(answer answerFunc) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.answer = answer
+}
+
+// answerType gives the events of a type an outcome, and acks all others.
+func (b *fakeBroker) answerType(eventType string, outcome event.Outcome) {
+	b.answerWith(func(_ context.Context, e *event.Event) event.Outcome {
+		if e.Type == eventType {
+			return outcome
+		}
+		return acked
+	})
+}
+
+// delayType gives the events of a type no confirm until confirm is called, and acks all others.
+func (b *fakeBroker) delayType(testCtx context.Context, eventType string) (confirm func()) {
+	confirmed := make(chan struct{})
+	b.answerWith(func(ctx context.Context, e *event.Event) event.Outcome {
+		if e.Type != eventType {
+			return acked
+		}
+		select {
+		case <-confirmed:
+			return acked
+		case <-ctx.Done():
+		case <-testCtx.Done():
+		}
+		return event.Outcome{Verdict: event.Unknown}
+	})
+	return func() { close(confirmed) }
+}
+
+// sequences returns the sequence number of each message of a type that was sent. "" means all types.
+func (b *fakeBroker) sequences(eventType string) (list []int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range b.sent {
+		if eventType == "" || b.sent[i].Type == eventType {
+			list = append(list, b.sent[i].Sequence)
+		}
+	}
+	return slices.Clip(list)
+}
+
+// fakeListener gets only the notifications that a test or another relay sends.
+type fakeListener struct {
+	outbox                       *outbox
+	notified, requested, changed chan struct{}
+	isDown                       atomic.Bool
+}
+
+func (o *outbox) newListener() *fakeListener {
+	l := &fakeListener{outbox: o, notified: make(chan struct{}, 1), requested: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.listeners = append(o.listeners, l)
+	return l
+}
+
+func (l *fakeListener) Notified() <-chan struct{}          { return l.notified }
+func (l *fakeListener) Requested() <-chan struct{}         { return l.requested }
+func (l *fakeListener) ConnectionChanged() <-chan struct{} { return l.changed }
+func (l *fakeListener) RoundTrip() (time.Duration, bool)   { return time.Millisecond, !l.isDown.Load() }
+
+func (l *fakeListener) NotifyOthers(context.Context) error {
+	l.outbox.notify(func(other *fakeListener) {
+		if other != l {
+			signal(other.requested)
+		}
+	})
+	return nil
+}
+
+func (l *fakeListener) setDown(isDown bool) {
+	l.isDown.Store(isDown)
+	signal(l.changed)
+}

@@ -1,0 +1,48 @@
+package dispatcher
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.broker.answerType("bad", returned)
+	o.insert(300, "bad")
+	o.insert(300, "late", "created_at", "now() - interval '1 hour'", "available_at", "now() - interval '1 hour'")
+	r := o.start()
+	o.await(600, "status in ('DEAD', 'PUBLISHED')")
+	r.stop()
+	for _, message := range []string{"event failed, will be retried", "event is DEAD", "events were late"} {
+		if n := strings.Count(o.log.String(), message); n == 0 || n > 20 {
+			t.Errorf("%d lines say %q", n, message)
+		}
+	}
+}
+
+func TestEventThatWasClaimedAgainIsNotCountedAsPublished(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	confirm := o.broker.delayType(t.Context(), "slow")
+	o.insert(3, "slow")
+	r := o.start()
+	o.awaitSent(3, "slow")
+	o.exec("update outbox.events set claim_id = gen_random_uuid() where sequence = 1")
+	confirm()
+	o.awaitLog("lease lost")
+	r.stop()
+	if m := r.opts.Metrics; value(m.Published) != 2 || value(m.LeaseLost) != 1 {
+		t.Errorf("%v events count as published, and %v as lost; want 2 and 1", value(m.Published), value(m.LeaseLost))
+	}
+}
+
+func TestOwnerPrunesAndSavesItsReport(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.insert(5, "old", "status", "'PUBLISHED'", "published_at", "now() - interval '1 year'")
+	o.insert(2, "new")
+	o.start()
+	o.await(0, "event_type = 'old'")
+	o.await(2, "exists (select from outbox.relays)")
+}
