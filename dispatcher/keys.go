@@ -78,6 +78,7 @@ func (t *term) mustWaitForKey(f *flight) bool {
 
 // enqueue lets an event be sent after the events of its key that are in flight.
 func (t *term) enqueue(f *flight) {
+	t.keys.moveStart(f)
 	k := f.key
 	k.queue, k.hasMoved, k.hasWaited = append(k.queue, f), true, k.hasWaited || f.HoldsKey
 	if !k.isSending {
@@ -121,29 +122,25 @@ func (ks *keys) search(limit int) scanner.Search {
 	return search
 }
 
-// searched records the result of a search. It remembers how far a busy key has come, because the index keeps an entry for each of its
-// finished events while an old snapshot is open.
+// searched records the result of a search. The keys whose events did not fit the claim are searched again.
 func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
-	found := map[string][]int64{}
-	for i := range claim.Events {
-		if e := &claim.Events[i]; e.WaitedFor == scanner.ForKey {
-			found[e.OrderingKey] = append(found[e.OrderingKey], e.Sequence)
-		}
-	}
-	for _, name := range search.Keys {
-		sequences := found[name]
-		if len(sequences) == 0 && claim.MoreWaiting {
+	if claim.MoreWaiting {
+		for _, name := range search.Keys {
 			ks.toSearch[name] = struct{}{}
-		}
-		if len(sequences) == search.Count && len(claim.Skipped) == 0 {
-			ks.setStart(name, sequences[0])
 		}
 	}
 }
 
-// setStart sets the start of a key. If there are too many, it forgets a random one.
-func (ks *keys) setStart(name string, sequence int64) {
-	ks.starts[name] = sequence
+// moveStart remembers how far a key has come if its events wait for each other, because the index keeps an entry for each of them while an
+// old snapshot is open. If there are too many such keys, it forgets a random one.
+func (ks *keys) moveStart(f *flight) {
+	start, isKnown := ks.starts[f.OrderingKey]
+	if f.Earlier == uuid.Nil {
+		start = min(f.Sequence, f.key.stop)
+	}
+	if isKnown || f.Earlier != uuid.Nil || f.WaitedFor == scanner.ForKey {
+		ks.starts[f.OrderingKey] = start
+	}
 	for other := range ks.starts {
 		if len(ks.starts) <= maxKeyStarts {
 			return
