@@ -60,7 +60,7 @@ bench-compare: build ## measure this revision beside another, in the same run; R
 
 model: ## check the models of the wake-up and of the order with spin, both ways
 	scripts/model listener/notifier.pml
-	scripts/model scanner/ordering.pml
+	scripts/model dispatcher/ordering.pml
 
 lint: ## golangci-lint, and whether the code is formatted
 	$(TOOL) golangci-lint run ./...

@@ -1,0 +1,223 @@
+/* A model of the order of one key (docs/design.md, "Order"): keys.go, claim.go, send.go, mark.go, skipped.go and claim.sql.
+ * `make model` checks it.
+ *
+ * Each event is live or bulk. Any send may fail, any row may be locked, and a mark may take any time. At any moment a second term may
+ * begin with empty memory, while the first goes on without knowing it. The model shows:
+ *   - RabbitMQ receives the first copy of an event after those of all earlier events.
+ *   - When nothing more can happen, all events are PUBLISHED, although a term scans only at its start and after a mark of the term before.
+ * Each switch BROKEN_... leaves out one rule, and must break one of them.
+ *
+ * A statement is one step, because a takeover waits for it (the fence), and because a claim skips a row that has changed since its snapshot.
+ * Unread events stand for those that are not committed yet. Scheduled, redelivered and DEAD events are left out. */
+#define N 3
+
+/* The table. WAITING stands for bulk, failed, rejected and paused. A claim changes only claimed_in. */
+mtype = { NEW, WAITING, HELD, PUBLISHED };
+mtype row[N];
+byte claimed_in[N];       /* the term, while the event is PUBLISHING; otherwise 0 */
+byte owner = 1;           /* the current term */
+bool has_second_term, must_scan;
+byte received;            /* RabbitMQ has received the events below this number */
+
+/* The memory of a term. */
+mtype = { UNKNOWN, SKIPPED, QUEUED, CONFIRMED, TO_PUBLISH, TO_RETRY, TO_HOLD };
+mtype = { ONLY_NEW, BY_LANE, BY_KEY, BY_ID };
+
+#define holds_key(e) (row[e] == WAITING || row[e] == HELD)
+#define is_in_flight(e) (memory[e] != UNKNOWN && memory[e] != SKIPPED)
+#define is_claimable(e) (claimed_in[e] != term && memory[e] != SKIPPED)
+#define is_new(e) (row[e] == NEW && e >= frontier && is_claimable(e))
+#define is_due(e) (row[e] == WAITING && is_claimable(e))
+#define is_skipped(e) (memory[e] == SKIPPED)
+#define is_known(e) (memory[e] != UNKNOWN)
+#define any(test) (test(0) || test(1) || test(2))
+
+inline stop_at(e) {
+#ifndef BROKEN_NO_STOP
+  stop = (e < stop -> e : stop);
+#endif
+#ifndef BROKEN_START_IS_NOT_MOVED_BACK
+  start = (e < start -> e : start);
+#endif
+  has_waited = true
+}
+
+inline let_wait(e, mark) { memory[e] = mark; stop_at(e) }
+
+inline release() {
+  if
+  :: !any(is_known) ->
+#ifndef BROKEN_NO_SEARCH_AFTER_RELEASE
+     to_search = to_search || has_moved && has_waited;
+#endif
+     stop = N; has_moved = false; has_waited = false
+  :: else
+  fi
+}
+
+inline admit(e) {
+  earlier = N;
+#ifndef BROKEN_NO_LOOK_FOR_AN_EARLIER_EVENT
+  for (i : start .. e - 1) { earlier = (holds_key(i) -> i : earlier) }
+#endif
+  claimed_in[e] = term;
+  if
+  :: earlier < N && !is_in_flight(earlier) || e > stop -> let_wait(e, TO_HOLD)
+  :: else ->
+     if
+     :: memory[e] = QUEUED; queue!e; has_moved = true; has_waited = has_waited || holds_key(e)
+     :: len(queue) > 0 -> let_wait(e, TO_HOLD) /* maxQueue */
+     :: let_wait(e, TO_RETRY)                  /* its type is paused or silent */
+     fi
+  fi
+}
+
+inline skip_locked(e) {
+  memory[e] = SKIPPED; has_moved = true;
+#ifndef BROKEN_SKIPPED_EVENT_FREES_ITS_KEY
+  stop_at(e)
+#endif
+}
+
+/* search.sql. From any event on, the rest may not fit, and is left for the next claim. */
+inline find() {
+  follows_only_held = search == BY_KEY; fits = true; first_left = N;
+  for (e : 0 .. N - 1) {
+    if
+    :: search != BY_ID && is_new(e) -> found[e] = true
+    :: search == BY_LANE && is_due(e) || search == BY_ID && is_skipped(e) -> if :: found[e] = true :: skip fi
+    :: follows_only_held && e >= start && holds_key(e) ->
+       if
+       :: row[e] == HELD && is_claimable(e) -> found[e] = true; first_held = (e < first_held -> e : first_held)
+       :: row[e] != HELD || !is_claimable(e) || first_held < N -> follows_only_held = false /* also if the search has its count */
+       fi
+    :: else
+    fi;
+    if :: found[e] && fits && search != BY_ID -> fits = false :: skip fi;
+    if
+    :: found[e] && !fits && row[e] == NEW -> found[e] = false; first_left = (e < first_left -> e : first_left)
+#ifndef BROKEN_WAITING_EVENT_PASSES_AN_UNREAD_ONE
+    :: found[e] && !fits && row[e] != NEW -> found[e] = false
+#endif
+    :: else
+    fi
+  }
+  frontier = (search == BY_ID -> frontier : first_left)
+}
+
+/* handleClaim */
+inline claim() {
+  find();
+  to_search = to_search || first_held < N && !found[first_held];
+  for (e : 0 .. N - 1) { if :: found[e] && row[e] != PUBLISHED && !is_in_flight(e) -> found[e] = false; skip_locked(e) :: skip fi }
+  if :: first_held < N && found[first_held] && !any(is_skipped) -> start = first_held :: skip fi;
+  for (e : 0 .. N - 1) {
+    if
+    :: found[e] && row[e] == PUBLISHED -> memory[e] = UNKNOWN /* it was skipped, and is gone */
+    :: found[e] && row[e] != PUBLISHED -> if :: is_in_flight(e) -> claimed_in[e] = term :: else -> admit(e) fi
+    :: else
+    fi;
+    found[e] = false
+  }
+  release();
+  e = 0; i = 0; earlier = 0; first_left = 0; fits = false; search = 0; first_held = N; follows_only_held = false
+}
+
+/* A mark needs the claim. */
+inline mark(e) {
+  if
+  :: claimed_in[e] == term ->
+     row[e] = (memory[e] == TO_PUBLISH -> PUBLISHED : (memory[e] == TO_RETRY -> WAITING : HELD));
+     claimed_in[e] = 0
+  :: else
+  fi;
+  memory[e] = UNKNOWN;
+  release()
+}
+#define can_mark(e) (memory[e] == TO_PUBLISH || memory[e] == TO_RETRY || memory[e] == TO_HOLD)
+
+/* With the fence an old term can only send the events that it has, and mark them as PUBLISHED. Then the scan has to find the held ones.
+ * Runs without a takeover show that it sends them in order. */
+#define may_publish(e) (claimed_in[e] == 1 && e <= received)
+inline publish(e) { received = (e == received -> e + 1 : received); row[e] = PUBLISHED; claimed_in[e] = 0; must_scan = true }
+
+proctype old_term() {
+  do
+  :: atomic { may_publish(0) -> publish(0) }
+  :: atomic { may_publish(1) -> publish(1) }
+  :: atomic { may_publish(2) -> publish(2) }
+  :: true -> break
+  od
+}
+
+proctype loop(byte term) {
+  mtype memory[N] = UNKNOWN;
+  chan queue = [N] of { byte };
+  chan batch = [N] of { byte }; /* its events that were not sent yet */
+  byte frontier, start, stop = N, failed = N;
+  bool is_sending, has_moved, has_waited, to_search;
+  byte e, i, earlier, first_left, first_held = N; mtype search; bool found[N], fits, follows_only_held; /* only within a step */
+end:
+  do
+  :: atomic {
+       if
+       :: any(is_new) -> search = ONLY_NEW
+       :: any(is_due) -> search = BY_LANE
+       :: any(is_skipped) -> search = BY_ID
+       :: to_search && !any(is_known) -> search = BY_KEY; to_search = false
+       fi;
+       claim()
+     }
+  :: atomic { to_search && any(is_known) -> to_search = false; has_moved = true; has_waited = true } /* keys.search */
+  :: atomic { /* send */
+       !is_sending && len(queue) > 0 -> is_sending = true;
+       do :: queue?e -> batch!e :: empty(queue) -> break od;
+       e = 0
+     }
+  :: atomic { /* sendInOrder */
+       len(batch) > 0 && failed == N -> batch?e;
+       assert(e <= received);
+       if :: received = (e == received -> e + 1 : received); memory[e] = CONFIRMED :: failed = e fi;
+       e = 0
+     }
+  :: atomic { /* handleOutcomes */
+       is_sending && (len(batch) == 0 || failed < N) -> is_sending = false;
+       for (e : 0 .. N - 1) { memory[e] = (memory[e] == CONFIRMED -> TO_PUBLISH : memory[e]) }
+       if
+       :: failed < N ->
+          let_wait(failed, TO_RETRY);
+          do :: batch?e -> let_wait(e, TO_HOLD) :: empty(batch) -> break od;
+#ifndef BROKEN_QUEUE_GOES_ON_AFTER_A_FAILURE
+          do :: queue?e -> let_wait(e, TO_HOLD) :: empty(queue) -> break od
+#endif
+       :: else
+       fi;
+       failed = N; e = 0
+     }
+  :: atomic { can_mark(0) -> mark(0) }
+  :: atomic { can_mark(1) -> mark(1) }
+  :: atomic { can_mark(2) -> mark(2) }
+  :: atomic { /* the takeover */
+       owner == 1 && has_second_term -> owner = 2; must_scan = true;
+#ifdef BROKEN_NO_FENCE
+       run loop(2)
+#else
+       term = 2; run old_term();
+       for (e : 0 .. N - 1) { memory[e] = UNKNOWN }
+       do :: queue?_ :: batch?_ :: empty(queue) && empty(batch) -> break od;
+       e = 0; frontier = 0; start = 0; stop = N; failed = N; is_sending = false; has_moved = false; has_waited = false; to_search = false
+#endif
+     }
+  :: atomic { /* find_parked.sql; scans repeat, so one comes after the marks */
+       must_scan && term == owner && !any(is_known) -> must_scan = false;
+       do :: e < N && !holds_key(e) -> e++ :: else -> break od;
+       to_search = to_search || e < N && row[e] == HELD; e = 0
+     }
+  od
+}
+
+init {
+  byte e;
+  atomic { for (e : 0 .. N - 1) { if :: row[e] = NEW :: row[e] = WAITING fi }; if :: has_second_term = true :: skip fi; run loop(1) };
+  timeout -> assert(row[0] == PUBLISHED && row[1] == PUBLISHED && row[2] == PUBLISHED)
+}
