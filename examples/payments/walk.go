@@ -222,8 +222,7 @@ func (w *walker) prepare(ctx context.Context) error {
 		return err
 	}
 	w.shop = fmt.Sprintf("127.0.0.1:%d", shop)
-	w.env = append(os.Environ(), "SHOP_ADDRESS="+w.shop, fmt.Sprintf("BANK_ADDRESS=127.0.0.1:%d", bank),
-		"OUTBOX_LEASE=2s", "OUTBOX_CONFIRM_TIMEOUT=1s", "OUTBOX_HTTP_ADDR=") // a short lease, so that the claims of a killed relay end soon
+	w.env = append(os.Environ(), "SHOP_ADDRESS="+w.shop, fmt.Sprintf("BANK_ADDRESS=127.0.0.1:%d", bank), "OUTBOX_HTTP_ADDR=")
 	return nil
 }
 
