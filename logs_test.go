@@ -21,7 +21,7 @@ var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 
 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
-	".", "listener", "scanner", "publisher", "internal/dispatch", "internal/command", "internal/config", "internal/api", "internal/admin",
+	".", "listener", "scanner", "publisher", "dispatcher", "internal/command", "internal/config", "internal/api", "internal/admin",
 	"event", "relay", "internal/tracing", "internal/web",
 }
 
@@ -101,8 +101,8 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 		var keys []string
 		first := at + 1
 		switch method.Sel.Name {
-		case "logFailure": // its arguments before the keys are the event, its batch and its outcome
-			first, keys = at+4, ofEvent
+		case "logFailure": // its arguments before the keys are the cause and the event
+			first, keys = at+3, ofEvent
 		case "CountEvents": // its arguments before the keys are the cause and the number of events
 			first, keys = at+3, []string{"events"}
 		}

@@ -9,6 +9,7 @@
 //	PUBLISHING -> PENDING      The event has to wait, or an outage or a full queue was in its way. The attempt does not count.
 //	PUBLISHING -> DEAD         All attempts have failed, or the event can never be sent. Only an operator can have it sent again.
 //	FAILED     -> PUBLISHING   A relay has claimed the event again.
+//	PUBLISHING -> PUBLISHING   The next owner of the outbox has claimed the event. This costs no attempt.
 //
 // Operators redeliver events (PUBLISHED, FAILED, DEAD -> PENDING) and discard them (PENDING, FAILED, DEAD -> DISCARDED, which is final).
 package event
