@@ -32,7 +32,8 @@ func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read f
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	for pause := lockTimeout; ; pause = min(2*pause, maxLockedPause) {
-		if err := s.queryOnce(ctx, text, args, read); !isLockTimeout(err) {
+		err := s.queryOnce(ctx, text, args, read)
+		if isRetryCutShort := err != nil && ctx.Err() != nil && pause > lockTimeout; !isLockTimeout(err) && !isRetryCutShort {
 			return err
 		}
 		select {
