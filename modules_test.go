@@ -33,6 +33,16 @@ func TestLibrariesRequireOnlyWhatTheyImport(t *testing.T) {
 	}
 }
 
+// A service that runs the relay itself does not get the code of the commands.
+func TestRelayImportsNoCommands(t *testing.T) {
+	imported := strings.Fields(runGo(t, "relay", "list", "-deps", "."))
+	for _, name := range []string{"internal/admin", "internal/doctor"} {
+		if slices.Contains(imported, modulePath+"/"+name) {
+			t.Errorf("package relay imports %s", name)
+		}
+	}
+}
+
 // Modules that import package relay ignore the replace lines of go.mod, so the required versions must be those of the last release.
 func TestLibrariesHaveTheVersionOfTheRelease(t *testing.T) {
 	release := "0.1.0" // until there is one

@@ -55,8 +55,8 @@ func TestCancelStaysOpenPastTheEventsTime(t *testing.T) {
 			_, err := conn.Exec(t.Context(), "rollback; begin")
 			must(t, err)
 			o.exec("delete from outbox.events where event_type = $1", end)
-			o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, available_at, waits_for, ordering_key, ordered_from)
-				select 'a', '1', $1::text, '{}', at, state, case n when 1 then $1::text || state end, case state when 'schedule' then at end
+			o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, available_at, waits_for, ordering_key, holds_key)
+				select 'a', '1', $1::text, '{}', at, state, case n when 1 then $1::text || state end, n = 1
 				from unnest('{relay,time,schedule,capacity}'::text[]) state, generate_series(1, $2) n, (select now() + $3::interval as at) due`,
 				end, n/4, delay)
 			must(t, conn.QueryRow(t.Context(), `select count(*) filter (where outbox.cancel(id) = 'cancelled')

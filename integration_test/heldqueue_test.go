@@ -28,7 +28,7 @@ func TestQueueThatConfirmsNothingHoldsUpOnlyItsOwnEvents(t *testing.T) {
 	relay := o.relay("--confirm-timeout=2s").ready()
 	o.insert(newLedger(), "stuck", 100)
 	o.eventually("the destination is found out", func() bool {
-		return o.count("select count(*) from "+o.events+" where status = 'PENDING' and last_error like '%gives no confirms%'") > 0
+		return o.count("select count(*) from "+o.events+" where waits_for = 'destination' and last_error like '%no confirm in time%'") > 0
 	})
 	for range 20 {
 		o.insert(l, "fine", 100)

@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // plain is the build for production: the race detector takes memory of its own.
@@ -33,7 +31,7 @@ func (p *process) peakMemory() int {
 	return 0
 }
 
-// Events of a mebibyte wait, more than the relay may hold in memory, and RabbitMQ takes nothing for a while.
+// Events of a mebibyte wait, more than the relay may hold in memory, and a trigger keeps them from being finished for a while.
 //
 //test:slow builds another relay, and sends large events
 func TestMemoryIsBounded(t *testing.T) {
@@ -41,6 +39,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	for name, values := range map[string]string{
 		"payloads": "to_json(repeat('x', 1 << 20)), null",
 		"headers":  "'{}', jsonb_build_object('h', repeat('x', 1 << 20))", // more than AMQP carries
+		// PostgreSQL stores each of these numbers in a few bytes, but sends 131,072 digits.
+		"numbers": "'{}', jsonb_build_object('n', array_fill(1e131071, array[8]))",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -48,17 +48,14 @@ func TestMemoryIsBounded(t *testing.T) {
 			o := newOutbox(t)
 			c := o.consume("none")
 			queue(t, c, "all-"+o.exchange, amqp.Table{"x-max-length": 1}, o.exchange, "#")
-			broker := stacktest.NewProxy(t, o.amqpURL)
-			relay := o.running(plain).via(o.databaseURL, broker.URL+slowHeartbeat).relay("--confirm-timeout=1m", "--lease=2m")
-			relay.ready()
-			broker.Stall()
+			o.exec("create function refuse() returns trigger language plpgsql as $$ begin raise 'refused'; end $$")
+			o.exec("create trigger refuse after update on " + o.events + " for each row when (new.status <> 'PUBLISHING') execute function refuse()")
+			relay := o.running(plain).relay("--lease=10m").ready()
 			o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, headers)
 				select 'test', '1', 'large', ` + values + " from generate_series(1, " + strconv.Itoa(events) + ")")
-			o.eventually("as much is in flight as may be, or the broker is given up", func() bool {
-				return o.count("select count(*) from "+o.events+" where status = 'PUBLISHING'") > 40 || o.finished() == events ||
-					relay.metric("outbox_broker_connected") == 0
-			})
-			broker.Resume(t)
+			o.eventually("as much is in flight as may be", func() bool { return relay.metric("outbox_in_flight_events") >= 60 })
+			relay.logged("the database refuses an event")
+			o.exec("drop function refuse cascade")
 			o.eventually("all are finished", func() bool { return o.finished() == events })
 			t.Logf("%d MiB resident at most", relay.peakMemory())
 			if n := relay.peakMemory(); n > limit {

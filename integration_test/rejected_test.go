@@ -1,16 +1,12 @@
 package integration_test
 
 import (
-	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-const (
-	rejects = "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time"
-	takes   = "a queue accepts messages again"
-)
+const rejects = "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time"
 
 // A nack is no event's fault: one of two queues with the same binding is full and rejects. The other gets each event at once and few
 // copies, no event spends an attempt, and all events are PUBLISHED when the full queue has room again.
@@ -44,18 +40,12 @@ func TestFullQueueCostsNobodyAnything(t *testing.T) {
 	if n := o.count("select count(*) from " + o.events + " where attempts <> 1"); n > 0 {
 		t.Errorf("%d events paid for it", n)
 	}
-	o.eventually("the end is logged", func() bool { return strings.Contains(relay.log.String(), takes) })
-	for _, once := range []string{rejects, takes} {
-		if n := strings.Count(relay.log.String(), once); n != 1 {
-			t.Errorf("%q was logged %d times", once, n)
-		}
-	}
+	relay.logged(rejects)
 	relay.stop()
 	t.Logf("%d copies of %d events", healthy.messages()-many, many)
 }
 
-// All routing keys share one budget of retries. Most events then wait for many minutes, so they are published in time only if a relay asks
-// for them. Here that is another relay than the one that made them wait.
+// All routing keys of an event type share one trial a second. The next relay finds the waiting events, and sends them all after one trial.
 func TestFullQueueOfManyRoutingKeys(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
@@ -74,8 +64,34 @@ func TestFullQueueOfManyRoutingKeys(t *testing.T) {
 	_, err := healthy.channel.QueueDelete(full, false, false, false)
 	must(t, err)
 	relay = o.relay(ownKeys, noScan)
-	o.eventually("all but the events that wait alone are PUBLISHED at their first attempt", func() bool {
-		return o.count("select count(*) from "+o.events+" where status = 'PUBLISHED' and attempts = 1") >= many-32
-	})
+	o.allPublished()
+	if n := o.count("select count(*) from " + o.events + " where attempts <> 1"); n > 0 {
+		t.Errorf("%d events paid for it", n)
+	}
+	relay.stop()
+}
+
+// Two queues of one event type are full, and only the second gets room. The trials would reach its events only after more than 15 minutes.
+func TestRedeliverPassesAQueueThatStaysFull(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c := o.consume("recovers")
+	const stuck, recovering = 1000, 20
+	for _, key := range []string{"stays", "recovers"} {
+		queue(t, c, key+"-"+o.exchange, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, o.exchange, key)
+	}
+	o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, routing_key)
+		select 'test', '1', 'full', '{}', case when n <= $1 then 'stays' else 'recovers' end from generate_series(1, $1::int + $2::int) n`, stuck, recovering)
+	relay := o.relay(noScan).ready()
+	await := func(want int, condition string) {
+		t.Helper()
+		o.eventually(condition, func() bool { return o.count("select count(*) from outbox.events where "+condition) == want })
+	}
+	await(stuck+recovering, "waits_for = 'destination'")
+	_, err := c.channel.QueueDelete("recovers-"+o.exchange, false, false, false)
+	must(t, err)
+	o.exec("select outbox.redeliver(array(select id from outbox.events where routing_key = 'recovers'), 'its queue has room')")
+	await(recovering, "status = 'PUBLISHED' and routing_key = 'recovers'")
+	await(stuck, "waits_for = 'destination'")
 	relay.stop()
 }

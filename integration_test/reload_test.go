@@ -73,7 +73,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
 		return strings.Contains(said, "found them: none") && strings.Contains(said, "listener: connected, hears") &&
-			strings.Contains(said, "--scan-interval 5s costs an idle relay up to 40 statements a minute") ||
+			strings.Contains(said, "--scan-interval 5s costs an idle relay up to 16 statements a minute") ||
 			// it did before the listener was connected
 			strings.Contains(said, "listener: NOT CONNECTED")
 	})
@@ -97,6 +97,7 @@ func TestMetricsThatArePromised(t *testing.T) {
 		"outbox_lease_lost_total": "counter", "outbox_in_flight_events": "gauge", "outbox_listener_connected": "gauge",
 		"outbox_broker_connected": "gauge", "outbox_broker_blocked": "gauge", "outbox_publish_failures_total": "counter",
 		"outbox_dead_total": "counter", "outbox_scan_interval_seconds": "gauge", "outbox_listener_echo_seconds": "gauge",
+		"outbox_owner": "gauge",
 	} {
 		if !strings.Contains(page, "# TYPE "+name+" "+kind+"\n") {
 			t.Errorf("there is no %s %s", kind, name)
@@ -104,7 +105,7 @@ func TestMetricsThatArePromised(t *testing.T) {
 	}
 	for _, series := range []string{
 		`outbox_events{status="PENDING"}`, `outbox_wakeups_total{reason="scan"}`, `outbox_delivery_lag_seconds_count{reason="notify"}`,
-		`outbox_dead_total{reason="lease_expired"}`, `outbox_publish_failures_total{reason="nacked"}`,
+		`outbox_dead_total{reason="taken_over"}`, `outbox_publish_failures_total{reason="nacked"}`,
 	} {
 		if !strings.Contains(page, "\n"+series+" ") {
 			t.Errorf("there is no %s", series)

@@ -50,8 +50,8 @@ func TestHiddenEventsAreToldOf(t *testing.T) {
 	o := newOutbox(t)
 	role, databaseURL := o.login()
 	c := o.consume()
-	relay := o.via(databaseURL, o.amqpURL).relay().ready()
 	o.exec("alter table outbox.events enable row level security") // some platforms do it to every table
+	relay := o.via(databaseURL, o.amqpURL).relay()
 	l := newLedger()
 	o.insert(l, "hidden", 10)
 	relay.notReady("database")

@@ -103,10 +103,10 @@ func TestNotifyOthersWakesOthersOnly(t *testing.T) {
 	if err := one.NotifyOthers(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	one.await(other.Notified(), "the other is woken")
+	one.await(other.Requested(), "the other is woken")
 	one.exec("notify outbox_relay, 'later'")
-	one.await(later.Notified(), "a later notification has arrived")
-	if len(one.Notified()) > 0 {
+	one.await(later.Requested(), "a later notification has arrived")
+	if len(one.Requested()) > 0 {
 		t.Error("it has woken itself")
 	}
 }
@@ -127,18 +127,4 @@ func TestReconnectsAreNeitherManyNorLate(t *testing.T) {
 			t.Fatalf("%d attempts in a minute", attempts)
 		}
 	}
-}
-
-func TestSuspendedListenerReconnectsOnlyAfterResume(t *testing.T) {
-	t.Parallel()
-	b := start(t)
-	b.Suspend(errors.New("the queue is full"))
-	if b.Connected() {
-		t.Error("still connected")
-	}
-	b.eventually("the connection is gone", func() bool { return b.sessions() == 0 })
-	if b.logged("the queue is full") == 0 {
-		t.Error("the log does not say why")
-	}
-	b.reconnect(b.Resume)
 }

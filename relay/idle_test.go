@@ -21,23 +21,21 @@ import (
 // statementLog contains the statements that a relay sends to PostgreSQL, except the listener's heartbeat.
 type statementLog struct {
 	mu    sync.Mutex
-	scans [][]string // each poll and the statements after it
+	texts []string
 }
 
 func (l *statementLog) add(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.scans) == 0 || strings.Contains(text, "as above_xmax") {
-		l.scans = append(l.scans, nil)
-	}
-	l.scans[len(l.scans)-1] = append(l.scans[len(l.scans)-1], text)
+	l.texts = append(l.texts, text)
 }
 
-// complete returns the scans after which another one has begun.
-func (l *statementLog) complete() [][]string {
+// take empties the log, and returns its statements.
+func (l *statementLog) take() (texts []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.scans[:max(len(l.scans)-1, 0)])
+	texts, l.texts = l.texts, nil
+	return texts
 }
 
 // loggedConn is a connection to PostgreSQL that logs statements. It relies on pgx writing whole messages.
@@ -66,10 +64,10 @@ func (c *loggedConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
-// Every ten seconds three checks are due together, so they have to take turns.
+// Beside its scans, an idle relay only reads the version of the schema, every ten seconds.
 //
-//test:slow waits for twenty scans
-func TestIdleRelayRunsThreeStatementsAScan(t *testing.T) {
+//test:slow waits for many scans
+func TestIdleRelayRunsOneStatementAScanAndWritesNothing(t *testing.T) {
 	t.Parallel()
 	for _, pollOnly := range []bool{false, true} {
 		t.Run(fmt.Sprint("PollOnly=", pollOnly), func(t *testing.T) {
@@ -89,24 +87,36 @@ func TestIdleRelayRunsThreeStatementsAScan(t *testing.T) {
 			start(t, must(relay.New(config)))
 			c.enqueue("outbox")
 			stacktest.Await(t, c.messages, "the event")
+			const lastReport = "select coalesce(max(reported_at)::text, '') from outbox.relays where report->>'events' = '1'"
+			stacktest.Eventually(t, "the event is in the relay's report", func() bool { return c.text(lastReport) != "" })
+			reportedAt := c.text(lastReport)
 
-			// How soon the relay is idle depends on the machine. One that never is exceeds the limit with each check of the set-up.
-			const quietScans = 12
-			var scans [][]string
-			defer func() {
-				if t.Failed() {
-					t.Logf("the last scans: %.70q", scans)
-				}
-			}()
-			first := len(log.complete()) + 10 // the back-off after an event has up to ten polls
-			stacktest.Eventually(t, "enough scans", func() bool { return len(log.complete()) >= first+quietScans })
-			stacktest.Eventually(t, "twelve scans in a row within the limit, with a sweep and a check of the set-up", func() bool {
-				scans = log.complete()
-				scans = scans[len(scans)-quietScans:]
-				text := fmt.Sprint(scans)
-				return strings.Contains(text, "next_waits_for") && strings.Contains(text, "pg_notification_queue_usage") &&
-					!slices.ContainsFunc(scans, func(statements []string) bool { return len(statements) > stats.StatementsPerScan })
+			// How soon the relay is idle depends on the machine. One that never is fails the test by its timeout.
+			stacktest.Eventually(t, "twelve scans in a row without other work", func() bool {
+				began, xid := time.Now(), c.text(nextXID)
+				log.take()
+				var statements []string
+				stacktest.Eventually(t, "twelve statements", func() bool {
+					statements = append(statements, log.take()...)
+					statements = slices.DeleteFunc(statements, func(text string) bool { return strings.Contains(text, "schema_version") })
+					return len(statements) >= 12
+				})
+				scans, hasWritten := int(time.Since(began)/config.ScanInterval)+1, c.text(nextXID) != xid
+				t.Logf("at most %d scans, has written: %t, statements: %.70q", scans, hasWritten, statements)
+				return len(statements) <= scans*stats.StatementsPerScan && !hasWritten
 			})
+			if c.text(lastReport) != reportedAt {
+				t.Error("the relay has saved its report again")
+			}
 		})
 	}
+}
+
+// nextXID changes with each transaction that writes. It is empty before PostgreSQL 15, because the heartbeat is a logged sequence there.
+const nextXID = "select case when current_setting('server_version_num')::int >= 150000 then pg_snapshot_xmax(pg_current_snapshot())::text else '' end"
+
+// text returns the only value of a query.
+func (s *shop) text(query string) (value string) {
+	check(s.pool.QueryRow(context.Background(), query).Scan(&value))
+	return value
 }

@@ -116,15 +116,11 @@ func TestListWithAServerThatDoesNotAnswer(t *testing.T) {
 
 // More outboxes are locked than the pool has connections.
 //
-//test:slow waits for the timeout of a claim, and then until the database is idle
+//test:slow waits for the timeout of a claim
 func TestLockedOutboxesLeaveConnectionsForOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	var locked []string
-	for i := range scanner.MinConns + 2 {
-		locked = append(locked, fmt.Sprint("outbox_", i))
-		s.migrate(locked[i])
-	}
+	locked := s.addTenants(scanner.MinConns + 2)
 	c := s.config(t)
 	c.Schema = "outbox*"
 	r := must(relay.New(c))
@@ -149,5 +145,4 @@ func TestLockedOutboxesLeaveConnectionsForOthers(t *testing.T) {
 	}
 	check(tx.Rollback(t.Context()))
 	awaitNotReady(t, r)
-	stacktest.Eventually(t, "the idle relay keeps two connections", func() bool { return s.sessions("true") == 2 })
 }
