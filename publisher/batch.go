@@ -22,7 +22,7 @@ type batch struct {
 
 // sendUnlessAlone sends m on the main channel, or sets its outcome. If m has to be sent alone, it only returns the pool to use.
 func (b *batch) sendUnlessAlone(ctx context.Context, m *message) sparePool {
-	risk, denied := b.history.assess(m.event.ID, b.builder.exchangeOf(&m.event))
+	risk, denied := b.history.assess(&m.event, b.builder.exchangeOf(&m.event))
 	switch reason := b.session.notReadyReason(ctx); {
 	case reason != "":
 		m.outcome.Store(&event.Outcome{Reason: reason})
@@ -115,6 +115,8 @@ func (b *batch) awaitOutcome(m *message, timeoutAt time.Duration) (_ event.Outco
 	}
 	if isCausedByEvent(cause) {
 		b.history.recordSuspect(m.event.ID, cause)
+	} else if isConfirmTimeout(cause) {
+		b.history.recordSilence(m.event.Type)
 	}
 	o := unknownOutcome(cause)
 	o.TimedOut = timedOut

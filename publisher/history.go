@@ -18,7 +18,7 @@ const (
 	maxSuspects  = 100_000
 )
 
-// risk says what RabbitMQ may close because of an event.
+// risk says what RabbitMQ may close or block because of an event.
 type risk uint8
 
 const (
@@ -34,6 +34,7 @@ type history struct {
 	mu       sync.Mutex
 	working  map[string]bool    // exchanges that have confirmed an event
 	denied   map[string]denial  // exchanges that are missing or forbidden
+	silent   map[string]bool    // event types that had no confirm when one timed out, and have had none since
 	suspects map[uuid.UUID]risk // events that had no confirm when RabbitMQ closed their channel or connection, and have had none since
 }
 
@@ -44,27 +45,30 @@ type denial struct {
 }
 
 func newHistory(configured string) *history {
-	return &history{configured: configured, working: map[string]bool{}, denied: map[string]denial{}, suspects: map[uuid.UUID]risk{}}
+	return &history{
+		configured: configured, working: map[string]bool{}, denied: map[string]denial{}, silent: map[string]bool{}, suspects: map[uuid.UUID]risk{},
+	}
 }
 
 // assess returns the risk of sending an event to an exchange, or the event's outcome if RabbitMQ has just denied the exchange.
-func (h *history) assess(id uuid.UUID, exchange string) (risk, *event.Outcome) {
+func (h *history) assess(e *event.Event, exchange string) (risk, *event.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if d, ok := h.denied[exchange]; ok && time.Now().Before(d.until) {
 		return noRisk, new(d.outcome)
 	}
-	if exchange == h.configured || h.working[exchange] {
-		return h.suspects[id], nil
+	if (exchange == h.configured || h.working[exchange]) && !h.silent[e.Type] {
+		return h.suspects[e.ID], nil
 	}
-	return max(h.suspects[id], channelRisk), nil
+	return max(h.suspects[e.ID], channelRisk), nil
 }
 
 // recordConfirm records that RabbitMQ has answered an event with an ack or a nack.
-func (h *history) recordConfirm(id uuid.UUID, exchange string) {
+func (h *history) recordConfirm(e *event.Event, exchange string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.suspects, id)
+	delete(h.suspects, e.ID)
+	delete(h.silent, e.Type)
 	delete(h.denied, exchange)
 	putLimited(h.working, exchange, true, maxExchanges)
 }
@@ -78,6 +82,13 @@ func (h *history) recordSuspect(id uuid.UUID, cause error) {
 		r = channelRisk
 	}
 	putLimited(h.suspects, id, r, maxSuspects)
+}
+
+// recordSilence records that an event of a type had no confirm when one timed out. Its queue may block the channel that it is sent on.
+func (h *history) recordSilence(eventType string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	putLimited(h.silent, eventType, true, maxSuspects)
 }
 
 // recordDenial records that an exchange is missing or forbidden.

@@ -18,6 +18,8 @@
 //   - Events for the configured exchange, and for exchanges that have confirmed an event, share the main channel.
 //   - Events for other exchanges, and the unconfirmed events of a channel that RabbitMQ has closed, are sent alone on a spare channel.
 //     Only an event that was alone is blamed for a closed channel. An event that finds no spare channel soon is Unsent.
+//   - After a confirm timeout, events of the unconfirmed types are sent alone, too, until one of their type is confirmed. A quorum queue
+//     without a majority blocks the channel that publishes to it.
 //   - If RabbitMQ denies an exchange, other events for it get the same outcome for a second, without being sent.
 //   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on one spare channel. An event is
 //     blamed if this happens again during its turn.

@@ -40,7 +40,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if err == nil {
 			connectedAt := time.Now()
 			err = p.runSession(ctx, s)
-			if time.Since(connectedAt) > stableSessionAge {
+			if time.Since(connectedAt) > stableSessionAge || isConfirmTimeout(err) { // the cause may be one queue, so the others should not wait
 				backOff.Reset()
 			}
 			outage.Reset()

@@ -89,7 +89,7 @@ func (b *batch) sendAlone(ctx context.Context, m *message, ch *channel, mayClose
 	o, cause := b.awaitOutcome(m, s.unblockedTime()+b.opts.ConfirmTimeout)
 	switch {
 	case cause == nil:
-		b.history.recordConfirm(m.event.ID, m.dest.exchange)
+		b.history.recordConfirm(&m.event, m.dest.exchange)
 		s.lastSpareConfirm.Store(int64(s.unblockedTime()))
 	case isOnlyChannelClosed(cause) && isExchangeDenied(cause) && m.dest.exchange == b.opts.Exchange:
 		b.stopForDeniedExchange(s, cause) // the settings are the cause, and not the event

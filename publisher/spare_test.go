@@ -50,7 +50,7 @@ func TestManyExchangesWithFewChannels(t *testing.T) {
 	}
 	b.wantLogged("lost the connection", 0)
 	for i := range events { // now they all share the main channel
-		if risk, _ := b.history.assess(events[i].ID, *events[i].Exchange); risk != noRisk {
+		if risk, _ := b.history.assess(&events[i], *events[i].Exchange); risk != noRisk {
 			t.Fatal(*events[i].Exchange, "needs a spare channel")
 		}
 	}
@@ -178,7 +178,7 @@ func TestHistoryIsLimited(t *testing.T) {
 	t.Parallel()
 	h := newHistory("outbox")
 	for i, e := range newEvents("a", maxSuspects+10) {
-		h.recordConfirm(e.ID, fmt.Sprint("working-", i))
+		h.recordConfirm(&e, fmt.Sprint("working-", i))
 		h.recordDenial(fmt.Sprint("denied-", i), event.Outcome{})
 		h.recordSuspect(e.ID, amqp.ErrClosed)
 	}
