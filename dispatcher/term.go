@@ -37,11 +37,11 @@ type term struct {
 	gates     gates
 	skipped   skipped
 
-	wakeUp        wakeUp
-	heartbeat     *time.Timer // fires when a sign of life is due
-	scans         chan scanner.Visit
-	findings      chan finding
-	brokerReadyAt time.Time // when RabbitMQ was last seen available
+	wakeUp       wakeUp
+	heartbeat    *time.Timer // fires when a sign of life is due
+	scans        chan scanner.Visit
+	findings     chan finding
+	brokerLostAt time.Time // when the loop noticed that RabbitMQ is not available; zero while it is
 }
 
 // runTerm moves events until ctx is done or something unexpected happens, and returns the reason. Before it returns, it marks the events in
@@ -51,7 +51,7 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 		Dispatcher: d, id: id, inFlight: map[uuid.UUID]*flight{}, outcomes: make(chan *batch), claimSize: min(firstClaimSize, d.opts.BatchSize),
 		keys: newKeys(), gates: gates{byID: map[gateID]*gate{}}, skipped: skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
 		wakeUp: wakeUp{reason: reason}, heartbeat: time.NewTimer(heartbeatInterval),
-		scans: make(chan scanner.Visit, 1), findings: make(chan finding), brokerReadyAt: time.Now(),
+		scans: make(chan scanner.Visit, 1), findings: make(chan finding),
 	}
 	d.opts.CheckSetup()
 
@@ -90,12 +90,14 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 		t.requestScan()
 		claimed := false
 		if received(t.broker.Ready()) {
-			t.brokerReadyAt = t.now
+			t.brokerLostAt = time.Time{}
 			var err error
 			if claimed, err = t.claim(confirmCtx); err != nil {
 				return err
 			}
-		} else if t.batches == 0 && t.now.Sub(t.brokerReadyAt) > ownerTimeout {
+		} else if t.brokerLostAt.IsZero() {
+			t.brokerLostAt = t.now
+		} else if t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout {
 			return errNoBroker
 		}
 		if claimed { // go on at once, but do not ignore scans and operators during a backlog
@@ -136,7 +138,7 @@ func (t *term) finish(ctx context.Context) (unmarked int) {
 // wait waits until something happens or the timer fires, and handles it.
 func (t *term) wait(ctx context.Context, timer *time.Timer) error {
 	var brokerIsBack <-chan struct{}
-	if t.brokerReadyAt != t.now {
+	if !t.brokerLostAt.IsZero() {
 		brokerIsBack = t.broker.Ready()
 	}
 	select {
@@ -195,7 +197,7 @@ func (t *term) nextTurnAt() time.Time {
 		consider(g.nextTrialAt)
 	}
 	consider(t.skipped.nextTryAt)
-	if t.brokerReadyAt != t.now {
+	if !t.brokerLostAt.IsZero() {
 		consider(t.now.Add(heartbeatInterval))
 	}
 	return next
