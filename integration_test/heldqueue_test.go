@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -30,7 +31,7 @@ func TestQueueThatConfirmsNothingHoldsUpOnlyItsOwnEvents(t *testing.T) {
 	o.eventually("the destination is found out", func() bool {
 		return o.count("select count(*) from "+o.events+" where waits_for = 'destination' and last_error like '%no confirm in time%'") > 0
 	})
-	for range 20 {
+	for strings.Count(relay.log.String(), "lost the connection") < 5 { // each trial of a waiting event times out
 		o.insert(l, "fine", 100)
 		o.eventually("other events are published meanwhile", func() bool {
 			return o.count("select count(*) from "+o.events+" where event_type = 'fine' and status <> 'PUBLISHED'") == 0
