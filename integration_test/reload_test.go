@@ -73,7 +73,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
 		return strings.Contains(said, "found them: none") && strings.Contains(said, "listener: connected, hears") &&
-			strings.Contains(said, "--scan-interval 5s costs an idle relay up to 16 statements a minute") ||
+			strings.Contains(said, "--scan-interval 5s costs an idle relay up to 22 statements a minute") ||
 			// it did before the listener was connected
 			strings.Contains(said, "listener: NOT CONNECTED")
 	})

@@ -48,14 +48,14 @@ func ForRelay(original *pgxpool.Config, applicationName string) *pgxpool.Config 
 }
 
 // KeepBetweenScans changes pgx's default limits for the age and the idle time of connections, so that an idle relay does not have to prepare
-// new sessions, and stays visible in pg_stat_activity. Other values are the user's choice, and do not change.
+// new sessions, and stays visible in pg_stat_activity, but soon closes those that only a burst has needed. Other values are the user's choice, and do not change.
 func KeepBetweenScans(pool *pgxpool.Config, scanInterval time.Duration) {
 	const defaultLifetime, defaultIdleTime, forever = time.Hour, 30 * time.Minute, 100 * 365 * 24 * time.Hour
 	if pool.MaxConnLifetime == defaultLifetime {
 		pool.MaxConnLifetime = forever
 	}
 	if pool.MaxConnIdleTime == defaultIdleTime {
-		pool.MaxConnIdleTime += 2 * scanInterval
+		pool.MaxConnIdleTime = time.Minute + 2*scanInterval
 	}
 }
 

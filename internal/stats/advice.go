@@ -12,8 +12,8 @@ import (
 const (
 	// StatementsPerScan is the number of statements that an idle relay runs in a scan interval.
 	StatementsPerScan = 1
-	// heartbeatsPerMinute is the maximum number of pings with which an idle listener checks its connection.
-	heartbeatsPerMinute = 4
+	// Whatever the interval, the relay checks the schema's version, and an idle listener checks its connection with pings.
+	versionChecksPerMinute, pingsPerMinute = 6, 4
 
 	// The relay advises a scan interval only if it has counted at least minEvents events during at least minSpan.
 	minEvents = 1000
@@ -49,19 +49,21 @@ func adviceFor(report *event.Report, missedAt time.Time) string {
 
 // IdleCost describes all statements of an idle relay. listens is false for --wake=none.
 func IdleCost(interval time.Duration, listens bool) string {
-	cost := fmt.Sprintf("--scan-interval %s costs an idle relay up to %s statements a minute", shortDuration(interval), statementsPerMinute(interval, listens))
+	return fmt.Sprintf("--scan-interval %s costs an idle relay up to %s statements a minute (%d of them at any interval)",
+		shortDuration(interval), statementsPerMinute(interval, listens), checksPerMinute(listens))
+}
+
+// checksPerMinute returns the number of statements that do not depend on the scan interval.
+func checksPerMinute(listens bool) int {
 	if listens {
-		cost += fmt.Sprintf(" (%d are the listener's heartbeat)", heartbeatsPerMinute)
+		return versionChecksPerMinute + pingsPerMinute
 	}
-	return cost
+	return versionChecksPerMinute
 }
 
 // statementsPerMinute returns the maximum number of statements that an idle relay runs in a minute, as text.
 func statementsPerMinute(interval time.Duration, listens bool) string {
-	n := StatementsPerScan * float64(time.Minute) / float64(interval)
-	if listens {
-		n += heartbeatsPerMinute
-	}
+	n := StatementsPerScan*float64(time.Minute)/float64(interval) + float64(checksPerMinute(listens))
 	if n >= 10 {
 		return withCommas(int64(n + 0.5))
 	}

@@ -15,12 +15,12 @@ func TestAdvice(t *testing.T) {
 		span, interval time.Duration
 		wake, want     string
 	}{
-		{84201, 0, day, 5 * time.Second, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 16 statements a minute (4 are the listener's heartbeat); 30s would cost 6"},
-		{84201, 0, day, time.Minute, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 1m costs an idle relay up to 5 statements a minute (4 are the listener's heartbeat), so a longer one saves little"},
-		{12, 0, day, 5 * time.Second, "notify", "0 of 12 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 16 statements a minute (4 are the listener's heartbeat). Before you change it, wait for 1,000 events and 1h"},
-		{5000, 0, 90 * time.Second, 7 * time.Second, "notify", "0 of 5,000 events had to wait for the scan in the last 1m30s. --scan-interval 7s costs an idle relay up to 13 statements a minute (4 are the listener's heartbeat). Before you change it, wait for 1,000 events and 1h"},
-		{5020, 20, 2*time.Hour + 5*time.Minute, 5 * time.Second, "notify", "20 of 5,020 events had to wait for the scan in the last 2h5m, the latest 3m ago, because no notification came. --scan-interval 5s costs an idle relay up to 16 statements a minute (4 are the listener's heartbeat); with a longer one they would have waited longer"},
-		{9, 0, day, 10 * time.Millisecond, "none", "with --wake=none the relay looks at every scan interval, and more often while events come: --scan-interval 10ms costs an idle relay up to 6,000 statements a minute"},
+		{84201, 0, day, 5 * time.Second, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval); 30s would cost 12"},
+		{84201, 0, day, time.Minute, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 1m costs an idle relay up to 11 statements a minute (10 of them at any interval), so a longer one saves little"},
+		{12, 0, day, 5 * time.Second, "notify", "0 of 12 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval). Before you change it, wait for 1,000 events and 1h"},
+		{5000, 0, 90 * time.Second, 7 * time.Second, "notify", "0 of 5,000 events had to wait for the scan in the last 1m30s. --scan-interval 7s costs an idle relay up to 19 statements a minute (10 of them at any interval). Before you change it, wait for 1,000 events and 1h"},
+		{5020, 20, 2*time.Hour + 5*time.Minute, 5 * time.Second, "notify", "20 of 5,020 events had to wait for the scan in the last 2h5m, the latest 3m ago, because no notification came. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval); with a longer one they would have waited longer"},
+		{9, 0, day, 10 * time.Millisecond, "none", "with --wake=none the relay looks at every scan interval, and more often while events come: --scan-interval 10ms costs an idle relay up to 6,006 statements a minute (6 of them at any interval)"},
 	} {
 		report := &event.Report{
 			Events: c.events, MissedNotifications: c.missed, PeriodSeconds: c.span.Seconds(), ScanIntervalSeconds: c.interval.Seconds(), Wake: c.wake,
