@@ -538,11 +538,8 @@ create unlogged table {{.schema}}.owner (
 );
 
 -- The time by which the owner will show that it is alive, in milliseconds since 1970. It is a sequence, because changing it leaves no dead rows.
-if current_setting('server_version_num')::int >= 150000 then
-  create unlogged sequence {{.schema}}.heartbeat;
-else
-  create sequence {{.schema}}.heartbeat;
-end if;
+-- It is not unlogged, because PostgreSQL can lose such a sequence if a standby is promoted soon after its creation ("bad magic number").
+create sequence {{.schema}}.heartbeat;
 
 -- The latest report of each relay. Each relay writes one regularly. `outbox-relay status` reads the reports here, because it can run on
 -- another host than the relays.
