@@ -49,8 +49,9 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool)
 		if owner.Instance != last.Instance && owner.Term != 0 {
 			d.opts.Logger.Info("standing by: another relay owns the outbox", "owner", owner.Instance)
 		}
-		if !owedSince.IsZero() && (last.Term == 0 || lookedAt.Sub(owedSince) >= ownerTimeout/2) {
-			d.notifyOthers(ctx) // wakes an owner that has got no notification
+		// Wake an owner that has got no notification. But never answer one with another, because two standbys would do so without a pause.
+		if !owedSince.IsZero() && (last.Term == 0 || !hasNews && lookedAt.Sub(owedSince) >= ownerTimeout/2) {
+			d.notifyOthers(ctx)
 		}
 		last = owner
 		hasNews = d.awaitNextLook(ctx, owner, !owedSince.IsZero())
