@@ -21,6 +21,9 @@ type crowd struct {
 	cause   crowdStep // runs while live events are written
 	unsent  bool      // whether the events are not published, so that the mishap ends with cause
 
+	snapshot     bool          // whether an old snapshot stays open
+	timePerEvent time.Duration // replaces drainTimePerEvent, unless it is 0
+
 	alone    bool      // whether to compare the drain with that without live events
 	unmarked crowdStep // like cause, but without bulk, for another comparison; may be nil
 }
@@ -41,6 +44,9 @@ var crowds = []crowd{
 		alone: true, unmarked: insertCrowd("bulk", "false"),
 	},
 	{name: "due-at-once", size: 200_000, cause: insertCrowd("available_at", "now() + interval '5 seconds'")},
+	{name: "due-soon", size: 20_000, cause: insertCrowd("available_at", "now() + interval '3 seconds'")},
+	{name: "hot-key", size: 20_000, cause: insertCrowd("ordering_key", "'key 0'"), timePerEvent: 2 * time.Millisecond},
+	{name: "hot-key-snapshot", size: 20_000, cause: insertCrowd("ordering_key", "'key 0'"), timePerEvent: 2 * time.Millisecond, snapshot: true},
 	{name: "redelivery", size: 100_000, prepare: insertPublished("now()"), cause: (*sandbox).redeliverCrowd},
 	{name: "resume", size: 100_000, prepare: (*sandbox).insertPaused, cause: (*sandbox).resumeCrowd},
 	{name: "tomorrow", size: 300_000, largeSize: 1_000_000, cause: insertCrowd("available_at", "now() + interval '1 day'"), unsent: true},

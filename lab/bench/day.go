@@ -49,8 +49,13 @@ func day(ctx context.Context, b *bench) (err error) {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
 		}
-		if b.parts.MatchString(killedPart) {
-			return b.reportKilled(ctx)
+		for _, f := range failures {
+			if !b.parts.MatchString(f.name) {
+				continue
+			}
+			if err := b.reportFailure(ctx, f); err != nil {
+				return fmt.Errorf("%s: %w", f.name, err)
+			}
 		}
 		return nil
 	})
@@ -63,7 +68,10 @@ func dayParts() (names []string) {
 	for _, c := range crowds {
 		names = append(names, c.name)
 	}
-	return append(names, killedPart)
+	for _, f := range failures {
+		names = append(names, f.name)
+	}
+	return names
 }
 
 // reportDisturbance measures a disturbance and its control, which has the same load without the mishap, and adds both to the report.

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -83,6 +85,13 @@ func (b *bench) measureCrowd(ctx context.Context, c crowd, live stream) (r crowd
 		if err := sb.checkpoint(ctx); err != nil {
 			return err
 		}
+		if c.snapshot {
+			end, err := sb.holdTransaction(ctx, pgx.RepeatableRead, "select 1")
+			if err != nil {
+				return err
+			}
+			defer func() { _ = end() }()
+		}
 		own, err := sb.consumeLoad(n)
 		if err != nil {
 			return err
@@ -114,7 +123,7 @@ func (f *flow) runCrowd(ctx context.Context, c crowd, own *consumer, live stream
 	})
 	n, began := len(own.at), now()
 	if err = c.cause(f.sandbox, ctx, n); err == nil && !c.unsent {
-		err = awaitAtMost(ctx, catchUpTimeout+time.Duration(n)*drainTimePerEvent, own.await, n)
+		err = awaitAtMost(ctx, catchUpTimeout+time.Duration(n)*cmp.Or(c.timePerEvent, drainTimePerEvent), own.await, n)
 	}
 	ended := now()
 	endMishap()

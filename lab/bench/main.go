@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{"ordered", ordered},
 	{"commits", commits},
 	{"several", several},
+	{"overload", overload},
 	{"memory", memory},
 	{"disk", disk},
 	{"day", day},

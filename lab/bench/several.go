@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// relays is a system of n outbox-relay processes that work on the same table.
+// relays is a system of n outbox-relay processes for the same table.
 type relays struct {
 	outbox
 	n int
@@ -40,7 +40,7 @@ func (r relayProcesses) stop() error {
 	return g.Wait()
 }
 
-// several measures how 1, 2 and 4 relays publish the backlog of one table, and whether their sessions wait for locks.
+// several measures what standbys cost: how 1, 2 and 4 relays publish the backlog of one table, and whether their sessions wait for locks.
 func several(ctx context.Context, b *bench) error {
 	n := b.scaled(100_000)
 	return b.eachRound(ctx, func(ctx context.Context) error {

@@ -11,8 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // settleDuration is the time after the last event until a relay of many outboxes has closed the connections that it does not need.
@@ -74,7 +72,7 @@ func (b *bench) withTenants(ctx context.Context, n int, measure func(*tenantFlow
 func (t *tenantFlow) addTenant(ctx context.Context, sb *sandbox) error {
 	schema := fmt.Sprint("outbox_", len(t.inserts))
 	t.inserts = append(t.inserts, strings.Replace(insertEvent, "outbox", schema, 1))
-	return sql.Migrate(ctx, sb.db, schema, nil)
+	return outbox{}.migrate(ctx, sb, schema)
 }
 
 func (t *tenantFlow) anyInsert() string { return t.inserts[rand.N(len(t.inserts))] }
@@ -103,6 +101,9 @@ func (t *tenantFlow) report(ctx context.Context, one tenantResult) error {
 	}
 	b.report.add(name+", idle, CPU of the relay", "% of a core", 100*float64(after-before)/float64(length), 0, atMost(3))
 	b.report.add(name+", idle, CPU of PostgreSQL", "% of a core", 100*float64(servers.since(serversBefore).postgres)/float64(length), 0, noGoal)
+	if err := t.reportIdleWAL(ctx, name+", idle"); err != nil {
+		return err
+	}
 
 	if err := t.addTenant(ctx, t.sandbox); err != nil {
 		return err
@@ -124,7 +125,23 @@ func (t *tenantFlow) report(ctx context.Context, one tenantResult) error {
 	return t.reportResources(ctx, name+", 16 writers")
 }
 
-// reportResources adds the relay's connections, the memory of their server processes, and its own peak memory so far.
+// reportIdleWAL adds the WAL that the server writes in a minute. It first waits for the relay's last reports about the events before.
+func (t *tenantFlow) reportIdleWAL(ctx context.Context, name string) error {
+	b, db := t.sandbox.bench, t.sandbox.db
+	time.Sleep(b.scaledDuration(30 * time.Second))
+	var start string
+	if err := db.QueryRow(ctx, "select pg_current_wal_insert_lsn()::text").Scan(&start); err != nil {
+		return err
+	}
+	length := b.scaledDuration(time.Minute)
+	time.Sleep(length)
+	var bytes float64
+	err := db.QueryRow(ctx, "select pg_current_wal_insert_lsn() - $1::text::pg_lsn", start).Scan(&bytes)
+	b.report.add(name+", WAL", "KiB a minute", bytes/1024/length.Minutes(), 0, noGoal)
+	return err
+}
+
+// reportResources adds the relay's connections to both servers, the memory of its sessions in PostgreSQL, and its own memory.
 func (t *tenantFlow) reportResources(ctx context.Context, name string) error {
 	report := &t.sandbox.bench.report
 	sessions, err := relaySessions(ctx, t.sandbox.db)
@@ -136,11 +153,16 @@ func (t *tenantFlow) reportResources(ctx context.Context, name string) error {
 		memory, _ := readMemory(pid, "RssAnon") // the session may have ended
 		sessionMemory += memory
 	}
-	memory, err := peakMemory(t.running.(*relayProcess).pid)
-	report.add(name+", connections", "", float64(len(sessions)), 0, atMost(12))
+	pid := t.running.(*relayProcess).pid
+	memory, err1 := readMemory(pid, "VmRSS")
+	peak, err2 := peakMemory(pid)
+	clients, err3 := t.sandbox.bench.stack.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
+	report.add(name+", connections to PostgreSQL", "", float64(len(sessions)), 0, atMost(12))
 	report.add(name+", their memory in PostgreSQL", "MiB", sessionMemory, 0, noGoal)
-	report.add(name+", peak memory of the relay", "MiB", memory, 0, atMost(128))
-	return err
+	report.add(name+", connections to RabbitMQ", "", float64(strings.Count(clients, `"connection_name","outbox-relay `)), 0, noGoal)
+	report.add(name+", memory of the relay", "MiB", memory, 0, noGoal)
+	report.add(name+", peak memory of the relay", "MiB", peak, 0, atMost(128))
+	return errors.Join(err1, err2, err3)
 }
 
 // relaySessions returns the process ids of the relays' sessions in the database of conn.

@@ -15,7 +15,7 @@ import (
 // plainTable creates a table with the same columns, defaults and primary key as the table of events, but without its triggers, other
 // indexes and constraints.
 const plainTable = `create table plain (
-	attempts integer not null default 0, lease_expiries integer not null default 0,
+	attempts integer not null default 0, takeovers integer not null default 0,
 	sequence bigint not null generated always as identity,
 	created_at timestamptz not null default now(), available_at timestamptz not null default now(),
 	published_at timestamptz, claim_expires_at timestamptz,

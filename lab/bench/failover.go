@@ -1,0 +1,172 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+)
+
+const (
+	// failoverLength is how long events are written, also with -quick. The process fails after two seconds.
+	failoverLength  = 8 * time.Second
+	failoverTimeout = 20 * time.Second // for events to arrive after the writers have ended
+)
+
+var failoverEvents = stream{rate: 300, writers: 4, keys: 20}
+
+// failure is a way in which a process fails.
+type failure struct {
+	name   string
+	signal syscall.Signal
+}
+
+// failures are parts of the scenario day.
+var failures = []failure{{"killed", syscall.SIGKILL}, {"frozen", syscall.SIGSTOP}}
+
+// These queries report whether the process with the id $1 has an event that it took after the time $2.
+const (
+	ownerInFlight = `select count(*) > 0 from outbox.events join outbox.owner using (term)
+		where status = 'PUBLISHING' and claimed_at > $2 and instance like '%/' || $1::int`
+	// sharerInFlight is for older builds, whose relays share the work of an outbox.
+	sharerInFlight = `select count(*) > 0 from outbox.events where claimed_at > $2 and claimed_by in (
+		select objid::int from pg_locks join pg_stat_activity using (pid)
+		where locktype = 'advisory' and objsubid = 2 and application_name like '%/' || $1::int)`
+	riverInFlight = `select count(*) > 0 from river_job where attempted_at > $2 and state = 'running' and $1::int::text = any (attempted_by)`
+)
+
+// replicated is a system that runs in processes of its own.
+type replicated struct {
+	system  system
+	process outbox
+	// write inserts the events, and returns the time of each insert.
+	write func(ctx context.Context, sb *sandbox) ([]time.Duration, error)
+	goal  goal
+}
+
+// reportFailure measures the longest delay if one of two processes fails, for outbox-relay and for River.
+func (b *bench) reportFailure(ctx context.Context, f failure) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	for _, r := range []replicated{{
+		system: outbox{}, process: outbox{kill: true}, goal: atMost(3),
+		write: func(ctx context.Context, sb *sandbox) ([]time.Duration, error) {
+			return sb.writeStream(ctx, failoverEvents, liveType, failoverLength)
+		},
+	}, {
+		system: riverJobs{}, process: outbox{program: self, kill: true},
+		write: func(ctx context.Context, sb *sandbox) ([]time.Duration, error) {
+			return sb.write(ctx, workload{writers: failoverEvents.writers, rate: failoverEvents.rate, length: failoverLength}, riverJobs{}.insert)
+		},
+	}} {
+		if err := b.withSandbox(ctx, classic, func(sb *sandbox) error { return r.measure(ctx, sb, f) }); err != nil {
+			return fmt.Errorf("%s: %w", r.system.name(), err)
+		}
+	}
+	return nil
+}
+
+// measure runs two processes, lets the first fail, and adds the result to the report.
+func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err error) {
+	if err := r.system.prepare(ctx, sb); err != nil {
+		return err
+	}
+	n := failoverEvents.events(failoverLength)
+	c, err := sb.consume(n + 1)
+	if err != nil {
+		return err
+	}
+	defer c.stop()
+	proxy, err := stack.NewProxy(sb.amqpURL)
+	if err != nil {
+		return err
+	}
+	defer proxy.Close()
+	proxied := *sb
+	proxied.amqpURL = proxy.URL
+	victim, err := r.process.run(ctx, &proxied)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = victim.stop() }() // it has already ended if it was killed
+	// The victim sends an event before the other process starts, so it owns the outbox.
+	if err := errors.Join(r.system.fill(ctx, sb, n, 1), c.await(ctx, 1)); err != nil {
+		return err
+	}
+	survivor, err := r.process.run(ctx, sb)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, survivor.stop()) }()
+	var inserted []time.Duration
+	var writers errgroup.Group
+	writers.Go(func() (err error) {
+		if err = sleep(ctx, time.Second); err == nil { // until both are connected
+			inserted, err = r.write(ctx, sb)
+		}
+		return err
+	})
+	if err := errors.Join(sb.awaitUnsent(ctx, victim, proxy), syscall.Kill(victim.pid, f.signal), writers.Wait()); err != nil {
+		return err
+	}
+	written := now()
+	if err := awaitAtMost(ctx, sb.bench.scaledDuration(failoverTimeout), c.await, 1+countInserted(inserted)); err != nil {
+		return err
+	}
+	c.stop()
+	result := summarizeStream(inserted, c.at, written, now())
+	name := f.name + ", " + r.system.name()
+	sb.bench.log("%s: %s", name, result)
+	if name += ", longest delay"; result.missing > 0 {
+		name += ", more than"
+	}
+	sb.bench.report.add(name, "s", slices.Max(result.lags)/1000, 0, r.goal)
+	return nil
+}
+
+// awaitUnsent lets events flow for a while. Then it stalls the victim's connection to RabbitMQ, and waits until the victim has taken a newer
+// event. So the victim has an event in flight that only the other process can deliver.
+func (sb *sandbox) awaitUnsent(ctx context.Context, victim *relayProcess, proxy *stack.Proxy) error {
+	ctx, cancel := context.WithTimeout(ctx, failoverLength)
+	defer cancel()
+	var inFlight string
+	err := sb.db.QueryRow(ctx, `select case when to_regclass('river_job') is not null then $1
+		when to_regclass('outbox.owner') is not null then $2 else $3 end`, riverInFlight, ownerInFlight, sharerInFlight).Scan(&inFlight)
+	err = errors.Join(err, sleep(ctx, 3*time.Second))
+	proxy.Stall()
+	for stalledAt, found := time.Now(), false; err == nil && !found; {
+		err = errors.Join(sleep(ctx, 10*time.Millisecond), sb.db.QueryRow(ctx, inFlight, victim.pid, stalledAt).Scan(&found))
+	}
+	if err != nil {
+		return fmt.Errorf("waiting for an event in flight: %w", err)
+	}
+	return nil
+}
+
+// runRiver is `bench run`: a River client in a process of its own, which runs until it is killed. args are those of `outbox-relay run`.
+func runRiver(args []string) (err error) {
+	flags := map[string]string{}
+	for _, arg := range args {
+		name, value, _ := strings.Cut(arg, "=")
+		flags[name] = value
+	}
+	sb := &sandbox{name: flags["--exchange"], databaseURL: flags["--database-url"]}
+	if sb.broker, err = amqp.Dial(flags["--amqp-url"]); err != nil {
+		return err
+	}
+	if _, err := (riverJobs{}).start(context.Background(), sb); err != nil {
+		return err
+	}
+	select {}
+}
