@@ -18,7 +18,7 @@ const (
 	maxHealthyAge   = time.Second
 	healthyInterval = 1500 * time.Millisecond
 	// recoveryTimeout is the maximum time until the relays have published the waiting events. It allows for the timeout of a stalled
-	// connection and the end of a lease.
+	// connection and a takeover.
 	recoveryTimeout = 90 * time.Second
 	// maxDelay is the maximum age of a waiting event after recoveryTimeout. It is more than maxHealthyAge, because the machine may be busy.
 	maxDelay = 30 * time.Second
@@ -29,17 +29,18 @@ const (
 
 // episode is one fault, or two at the same time, and the recovery from it.
 type episode struct {
-	kinds           []string
-	mayFailAttempts bool
-	from, to        time.Time
-	recovery        time.Duration // time from to until the system had recovered; negative if the test did not wait
+	kinds    []string
+	cost     cost
+	outbox   string // name of the only outbox that it has hit; empty if it may have hit all
+	from, to time.Time
+	recovery time.Duration // time from to until the system had recovered; negative if the test did not wait
 }
 
-func (e episode) name() string {
-	if len(e.kinds) == 2 {
-		return e.kinds[0] + " + " + e.kinds[1]
+func (ep *episode) name() string {
+	if len(ep.kinds) == 2 {
+		return ep.kinds[0] + " + " + ep.kinds[1]
 	}
-	return e.kinds[0]
+	return ep.kinds[0]
 }
 
 // injectFaults runs one episode after another, until duration is over. It returns an error if the system does not recover, or if the test
@@ -118,7 +119,7 @@ func (w *harness) inject(ctx context.Context, together []fault, seed, n uint64) 
 	errs := make([]error, len(together))
 	var over sync.WaitGroup
 	for i, f := range together {
-		e.kinds, e.mayFailAttempts = append(e.kinds, f.kind), e.mayFailAttempts || f.mayFailAttempts
+		e.kinds, e.cost = append(e.kinds, f.kind), e.cost.plus(f.cost)
 		over.Go(func() {
 			r := rand.New(rand.NewPCG(seed, 1000+2*n+uint64(i)))
 			if i > 0 {

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,9 +15,9 @@ import (
 
 // fault is a kind of fault. Its random details are chosen before it begins.
 type fault struct {
-	kind            string
-	target          target
-	mayFailAttempts bool // relays may die or look dead, so that attempts count as failed
+	kind   string
+	target target
+	cost   cost
 	// inject causes the fault, and returns when it is over: when the server answers again, the process continues, or the proxy forwards.
 	inject func(ctx context.Context, f *faultEnv, r *rand.Rand) error
 }
@@ -43,41 +42,43 @@ type faultEnv struct {
 }
 
 var faults = []fault{
-	{"relay killed", relays, true, killRelay},
-	{"all relays killed", relays, true, killAllRelays},
-	{"relay frozen within its lease", relays, false, freezeRelay(200*time.Millisecond, lease/2)},
-	{"relay frozen beyond its lease", relays, true, freezeRelay(lease+time.Second, 2*lease)},
-	{"relay stopped", relays, false, stopRelay},
-	{"relay leaves or joins", relays, false, addOrRemoveRelay},
-	{"broker killed", broker, false, restartBroker(true)},
-	{"broker stopped", broker, false, restartBroker(false)},
-	{"broker frozen", broker, false, freezeBroker},
-	{"broker memory alarm", broker, false, raiseMemoryAlarm},
-	{"broker connections closed", brokerLinks, false, closeConnections},
-	{"broker links cut", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).Cut)},
-	{"broker links stalled", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).Stall)},
-	{"broker links forgotten", brokerLinks, false, breakProxies(toBroker, (*stack.Proxy).StallOpen)},
-	{"broker forbids publishing", brokerLinks, false, forbidPublishing},
-	{"broker exchange deleted", brokerLinks, true, deleteExchange},
-	{"broker queues full", brokerLinks, false, limitQueues},
-	{"database killed", database, false, restartDatabase(true)},
-	{"database restarted", database, false, restartDatabase(false)},
-	{"database frozen", database, true, freezeDatabase},
-	{"database table locked", database, true, lockTable},
-	{"database read-only", database, false, makeReadOnly},
-	{"database refuses connections", databaseLinks, true, limitConnections},
-	{"database backends terminated", databaseLinks, true, terminateBackends},
-	{"database links cut", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).Cut)},
-	{"database links stalled", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).Stall)},
-	{"database links forgotten", databaseLinks, true, breakProxies(toDatabase, (*stack.Proxy).StallOpen)},
-	{"listener stalled", databaseLinks, false, breakProxies(toDatabase, (*stack.Proxy).StallListeners)},
-	{"events paused", pauses, false, pauseEvents},
+	{"relay killed", relays, oneWindow, killRelay(pickAny)},
+	{"owner killed", relays, oneWindow, killRelay(pickOwner)},
+	{"all relays killed", relays, oneWindow, killAllRelays},
+	{"relay frozen", relays, onlyDelay, freezeRelay(pickAny, 2*lease)},
+	{"owner frozen briefly", relays, onlyDelay, freezeRelay(pickOwner, 3*time.Second)},
+	{"owner frozen until it is replaced", relays, onlyDelay, freezeOwnerUntilReplaced},
+	{"owner stopped", relays, onlyDelay, stopOwner},
+	{"relay leaves or joins", relays, onlyDelay, addOrRemoveRelay},
+	{"broker killed", broker, oneWindow, restartBroker(true)},
+	{"broker stopped", broker, oneWindow, restartBroker(false)},
+	{"broker frozen", broker, oneWindow, freezeBroker},
+	{"broker memory alarm", broker, oneWindow, raiseMemoryAlarm},
+	{"broker connections closed", brokerLinks, oneWindow, closeConnections},
+	{"broker links cut", brokerLinks, oneWindow, breakProxies(toBroker, (*stack.Proxy).Cut)},
+	{"broker links stalled", brokerLinks, oneWindow, breakProxies(toBroker, (*stack.Proxy).Stall)},
+	{"broker links forgotten", brokerLinks, oneWindow, breakProxies(toBroker, (*stack.Proxy).StallOpen)},
+	{"broker forbids publishing", brokerLinks, oneWindow, forbidPublishing},
+	{"broker exchange deleted", brokerLinks, cost{windows: 1, failsAttempts: true}, deleteExchange},
+	{"broker queues full", brokerLinks, oneWindow, limitQueues},
+	{"database killed", database, lostMarks, restartDatabase(true)},
+	{"database restarted", database, oneWindow, restartDatabase(false)},
+	{"database frozen", database, oneWindow, freezeDatabase},
+	{"database table locked", database, oneWindow, lockTable},
+	{"database read-only", database, oneWindow, makeReadOnly},
+	{"database refuses connections", databaseLinks, oneWindow, limitConnections},
+	{"database backends terminated", databaseLinks, oneWindow, terminateBackends},
+	{"database links cut", databaseLinks, oneWindow, breakProxies(toDatabase, (*stack.Proxy).Cut)},
+	{"database links stalled", databaseLinks, oneWindow, breakProxies(toDatabase, (*stack.Proxy).Stall)},
+	{"database links forgotten", databaseLinks, oneWindow, breakProxies(toDatabase, (*stack.Proxy).StallOpen)},
+	{"listener stalled", databaseLinks, onlyDelay, breakProxies(toDatabase, (*stack.Proxy).StallListeners)},
+	{"events paused", pauses, onlyDelay, pauseEvents},
 }
 
 // clusterFaults are additional faults of a RabbitMQ cluster. They stop only one node at a time.
 var clusterFaults = []fault{
-	{"broker node killed", broker, false, killNode},
-	{"broker nodes restarted one by one", broker, false, upgradeNodes},
+	{"broker node killed", broker, oneWindow, killNode},
+	{"broker nodes restarted one by one", broker, cost{windows: 3}, upgradeNodes},
 }
 
 func toBroker(b *slot, _ *outbox) proxies   { return b.rabbitmq }
@@ -89,70 +90,6 @@ func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
 func randomBetween(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + randomUpTo(r, most-least)
-}
-
-func killRelay(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-	b, away := pick(r, f.relayGroup.findSlots(true)), randomUpTo(r, 3*time.Second)
-	f.logf("%s killed, %s away", b.relay.name, away)
-	b.relay.kill()
-	sleep(ctx, away)
-	return f.relayGroup.start(b, r)
-}
-
-func killAllRelays(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-	away := randomUpTo(r, 2*time.Second)
-	f.logf("all relays killed, %s away", away)
-	all := f.relayGroup.findSlots(true)
-	for _, b := range all {
-		b.relay.kill()
-	}
-	sleep(ctx, away)
-	for _, b := range all {
-		if err := f.relayGroup.start(b, r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func freezeRelay(least, most time.Duration) func(context.Context, *faultEnv, *rand.Rand) error {
-	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-		b, frozen := pick(r, f.relayGroup.findSlots(true)), randomBetween(r, least, most)
-		f.logf("%s frozen for %s", b.relay.name, frozen)
-		b.relay.signal(syscall.SIGSTOP)
-		sleep(ctx, frozen)
-		b.relay.signal(syscall.SIGCONT)
-		return nil
-	}
-}
-
-func stopRelay(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-	b, away := pick(r, f.relayGroup.findSlots(true)), randomUpTo(r, time.Second)
-	f.stopRelay(b)
-	sleep(ctx, away)
-	return f.relayGroup.start(b, r)
-}
-
-func addOrRemoveRelay(_ context.Context, f *faultEnv, r *rand.Rand) error {
-	there, free := f.relayGroup.findSlots(true), f.relayGroup.findSlots(false)
-	if len(free) > 0 && (len(there) <= 2 || r.IntN(2) == 0) {
-		b := pick(r, free)
-		f.logf("relay %d joins", b.number)
-		return f.relayGroup.start(b, r)
-	}
-	if len(there) > 2 {
-		f.stopRelay(pick(r, there))
-	}
-	return nil
-}
-
-// stopRelay stops a relay with SIGTERM. The relay must end in time, also during another fault.
-func (f *faultEnv) stopRelay(b *slot) {
-	f.logf("%s stopped", b.relay.name)
-	if err := b.relay.stop(stopTimeout); err != nil {
-		f.addFinding("%v", err)
-	}
-	b.relay = nil
 }
 
 func restartBroker(kill bool) func(context.Context, *faultEnv, *rand.Rand) error {

@@ -30,6 +30,9 @@ type totals struct {
 	twice      int // events with more effects than expected
 	ordered    int // committed events with an ordering key
 
+	takeovers           int // times that a relay has replaced the owner of an outbox
+	repeatsWithoutCause int // of relayRepeats, those beyond the events in flight during faults and takeovers
+
 	retried             int // events with more than one attempt to publish them
 	retriedWithoutCause int // of these, events without a fault that explains it
 	mostAttempts        int
@@ -182,6 +185,7 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 			}
 		}
 	}
+	w.checkRepeats(s)
 	for n, ids := range l.changedIDs {
 		w.addFinding("number %d came with several ids: %v", n, ids)
 	}
@@ -196,16 +200,6 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 		w.addFinding("INVENTED: %s", what)
 	}
 	return wrong
-}
-
-// isExplained reports whether there was a fault that can make attempts fail between the commit and the last delivery of the event.
-func (w *harness) isExplained(e *entry) bool {
-	for _, ep := range w.episodes {
-		if ep.mayFailAttempts && !ep.from.After(e.last) && !ep.to.Add(3*lease).Before(e.sent) {
-			return true
-		}
-	}
-	return false
 }
 
 // checkTable checks that every event is PUBLISHED.

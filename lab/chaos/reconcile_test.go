@@ -34,9 +34,10 @@ func TestChecksCanFail(t *testing.T) {
 		"OUT OF ORDER": {{2, "a", "a"}, {1, "a", "a"}},
 		"WRONG VHOST":  {{1, "a", "a"}, {2, "b", "a"}},
 		"WRONG NAME":   {{1, "a", "a"}, {2, "a", "b"}},
+		"REPEATED":     {{1, "a", "a"}, {2, "a", "a"}, {2, "a", "a"}},
 		"INVENTED":     {{1, "a", "a"}, {2, "a", "a"}, {3, "a", "a"}},
 	} {
-		w := &harness{ledger: newLedger(), timeline: io.Discard}
+		w := &harness{dir: t.TempDir(), ledger: newLedger(), timeline: io.Discard}
 		w.ledger.reserve(&outbox{name: "a"}, 2)
 		w.ledger.committed([]int{1, 2}, nil)
 		tx, err := conn.Begin(t.Context())
@@ -46,13 +47,17 @@ func TestChecksCanFail(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, sent := range messages {
+		for i, sent := range messages {
 			c := &consumer{outbox: &outbox{name: sent.vhost}, ledger: w.ledger, random: rand.New(rand.NewPCG(1, 1))}
 			m := &inbox.Message{OrderingKey: "stream 1", Delivery: amqp.Delivery{
-				MessageId: uuid.NewString(), CorrelationId: strconv.Itoa(sent.number),
+				MessageId: uuid.UUID{byte(sent.number)}.String(), CorrelationId: strconv.Itoa(sent.number),
 				Headers: amqp.Table{"x-outbox-attempt": "1", "x-outbox": sent.header},
 				Body:    fmt.Appendf(nil, `{"number": %d, "stream": 1, "position": %[1]d}`, sent.number),
 			}}
+			if slices.Contains(messages[:i], sent) {
+				c.observe(m, inbox.Duplicate)
+				continue
+			}
 			if err := c.handle(t.Context(), tx, m); err != nil && w.ledger.knows(sent.number) {
 				t.Fatal(err)
 			}

@@ -113,6 +113,12 @@ func (r *relay) ready(outboxes int) bool {
 	return int(ready) == outboxes && int(listening) == outboxes && r.get("/readyz", func(*bufio.Scanner) {}) == nil
 }
 
+// countOwned returns the number of outboxes that the relay owns, or 0 if it does not answer.
+func (r *relay) countOwned() int {
+	owned, _ := r.metric("outbox_owner")
+	return int(owned)
+}
+
 // metric returns the sum of all series of a metric.
 func (r *relay) metric(name string) (value float64, err error) {
 	err = r.get("/metrics", func(lines *bufio.Scanner) {

@@ -18,13 +18,14 @@ import (
 // Settings of the relays. Leases and timeouts are so short that faults can be longer, but long enough for a busy machine.
 const (
 	lease       = 10 * time.Second
+	batchSize   = 100
 	grace       = 5 * time.Second
 	stopTimeout = grace + 30*time.Second // more than the grace, because the machine may be busy
 )
 
 var settings = []string{
 	"OUTBOX_LEASE=" + lease.String(), "OUTBOX_CONFIRM_TIMEOUT=8s", "OUTBOX_SCAN_INTERVAL=2s", "OUTBOX_GRACE=" + grace.String(),
-	"OUTBOX_BATCH_SIZE=100", "OUTBOX_LOG_LEVEL=debug", "OUTBOX_LOG_FORMAT=json",
+	"OUTBOX_BATCH_SIZE=" + strconv.Itoa(batchSize), "OUTBOX_LOG_LEVEL=debug", "OUTBOX_LOG_FORMAT=json",
 }
 
 // slot is a place for a relay process, with its own proxies to all servers. Only one fault at a time starts and stops relays, so that the

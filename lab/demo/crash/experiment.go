@@ -41,9 +41,8 @@ type relayProcess interface {
 }
 
 const (
-	// lease is the relay's --lease. It must be longer than the time from the delivery of a message until the relay is killed.
-	lease          = 12 * time.Second
-	confirmTimeout = lease - time.Second
+	// confirmTimeout is the relay's --confirm-timeout. It must be longer than the time from the delivery of a message until the relay is killed.
+	confirmTimeout = 11 * time.Second
 	cleanUpTimeout = 5 * time.Minute
 )
 
@@ -165,7 +164,7 @@ func (s *experiment) startRelay(ctx context.Context, databaseURL, amqpURL string
 	case notified:
 		r, err := child.StartRelay(s.Relay, s.dir, s.fail, "DATABASE_URL="+databaseURL, "AMQP_URL="+amqpURL,
 			"OUTBOX_EXCHANGE="+s.name, "OUTBOX_SCAN_INTERVAL="+s.interval.String(),
-			"OUTBOX_LEASE="+lease.String(), "OUTBOX_CONFIRM_TIMEOUT="+confirmTimeout.String(), "OUTBOX_BACKOFF_BASE=50ms")
+			"OUTBOX_CONFIRM_TIMEOUT="+confirmTimeout.String(), "OUTBOX_BACKOFF_BASE=50ms")
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+// window is the maximum number of events of an outbox that a relay has in flight.
+const window = 4 * batchSize
+
+// cost is what a fault may cost beside a delay.
+type cost struct {
+	windows       int  // how often the events in flight may be published again, in each outbox
+	failsAttempts bool // whether events may need another attempt
+}
+
+var (
+	onlyDelay = cost{}
+	oneWindow = cost{windows: 1} // also the cost of each takeover, in addition to that of the fault that has caused it
+	// lostMarks is for a crash of PostgreSQL, which loses the marks of the last moments. They may be those of a large transaction.
+	lostMarks = cost{windows: 5}
+)
+
+func (c cost) plus(other cost) cost {
+	return cost{windows: c.windows + other.windows, failsAttempts: c.failsAttempts || other.failsAttempts}
+}
+
+// overlaps reports whether the episode may have hit an event between its commit and its last delivery. A relay may notice a fault only after
+// its end, when a timeout is over.
+func (ep *episode) overlaps(e *entry) bool {
+	return !ep.from.After(e.last) && !ep.to.Add(3*lease).Before(e.sent)
+}
+
+// isExplained reports whether there was a fault that can make attempts of the event fail.
+func (w *harness) isExplained(e *entry) bool {
+	return slices.ContainsFunc(w.episodes, func(ep episode) bool { return ep.cost.failsAttempts && ep.overlaps(e) })
+}
+
+// checkRepeats checks that relays have published no more events again than were in flight during faults and takeovers. Each repeat is charged
+// to the earliest of these that can explain it.
+func (w *harness) checkRepeats(s *totals) {
+	type account struct {
+		cause  int
+		outbox *outbox
+	}
+	takeovers := w.readTakeovers()
+	s.takeovers = len(takeovers)
+	causes, charged := slices.Concat(w.episodes, takeovers), map[account]int{}
+	slices.SortFunc(causes, func(a, b episode) int { return a.to.Compare(b.to) })
+	for n := range w.ledger.events {
+		e := &w.ledger.events[n]
+		left := e.repeats
+		for i := 0; i < len(causes) && left > 0; i++ {
+			if cause, a := &causes[i], (account{i, e.outbox}); cause.overlaps(e) && (cause.outbox == "" || cause.outbox == e.outbox.name) {
+				part := min(left, cause.cost.windows*window-charged[a])
+				charged[a], left = charged[a]+part, left-part
+			}
+		}
+		if left > 0 {
+			s.repeatsWithoutCause += left
+			w.addFinding("REPEATED: number %d, and no fault or takeover explains it; %s", n, e.describe())
+		}
+	}
+}
+
+// readTakeovers returns the moments at which a relay has replaced an owner, according to the logs. On a busy machine that needs no fault.
+func (w *harness) readTakeovers() (takeovers []episode) {
+	logs, _ := filepath.Glob(filepath.Join(w.dir, "relay-*.log"))
+	for _, log := range logs {
+		text, _ := os.ReadFile(log) // checkLogs reports an error
+		for line := range bytes.Lines(text) {
+			var record struct {
+				Time          time.Time
+				Outbox        string
+				PreviousOwner string `json:"previous_owner"`
+			}
+			if bytes.Contains(line, []byte("this relay owns the outbox")) && json.Unmarshal(line, &record) == nil && record.PreviousOwner != "none" {
+				takeovers = append(takeovers, episode{cost: oneWindow, outbox: record.Outbox, from: record.Time.Add(-lease), to: record.Time})
+			}
+		}
+	}
+	return takeovers
+}

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// picker chooses the relay that a fault hits.
+type picker func(*relayGroup, *rand.Rand) *slot
+
+func pickAny(c *relayGroup, r *rand.Rand) *slot { return pick(r, c.findSlots(true)) }
+
+// pickOwner returns a relay that owns an outbox, or any relay if there is no owner at the moment.
+func pickOwner(c *relayGroup, r *rand.Rand) *slot {
+	all := c.findSlots(true)
+	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all[max(slices.IndexFunc(all, func(b *slot) bool { return b.relay.countOwned() > 0 }), 0)]
+}
+
+func killRelay(choose picker) func(context.Context, *faultEnv, *rand.Rand) error {
+	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+		b, away := choose(f.relayGroup, r), randomUpTo(r, 3*time.Second)
+		f.logf("%s killed, %s away", b.relay.name, away)
+		b.relay.kill()
+		sleep(ctx, away)
+		return f.relayGroup.start(b, r)
+	}
+}
+
+func killAllRelays(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+	away := randomUpTo(r, 2*time.Second)
+	f.logf("all relays killed, %s away", away)
+	all := f.relayGroup.findSlots(true)
+	for _, b := range all {
+		b.relay.kill()
+	}
+	sleep(ctx, away)
+	for _, b := range all {
+		if err := f.relayGroup.start(b, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func freezeRelay(choose picker, most time.Duration) func(context.Context, *faultEnv, *rand.Rand) error {
+	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+		b, frozen := choose(f.relayGroup, r), randomBetween(r, 200*time.Millisecond, most)
+		f.logf("%s frozen for %s", b.relay.name, frozen)
+		b.relay.signal(syscall.SIGSTOP)
+		sleep(ctx, frozen)
+		b.relay.signal(syscall.SIGCONT)
+		return nil
+	}
+}
+
+// freezeOwnerUntilReplaced checks that the other relays take over all outboxes from a frozen owner. When it continues, it still has the
+// events of its term in memory.
+func freezeOwnerUntilReplaced(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+	frozen, longer, began := pickOwner(f.relayGroup, r), randomUpTo(r, lease), time.Now()
+	f.logf("%s frozen", frozen.relay.name)
+	frozen.relay.signal(syscall.SIGSTOP)
+	defer frozen.relay.signal(syscall.SIGCONT)
+	isReplaced := func() bool {
+		owned := 0
+		for _, b := range f.relayGroup.findSlots(true) {
+			if b != frozen {
+				owned += b.relay.countOwned()
+			}
+		}
+		return owned >= len(f.outboxes)
+	}
+	if waitFor(ctx, recoveryTimeout, isReplaced) {
+		f.logf("replaced after %s, frozen for another %s", time.Since(began), longer)
+	} else if ctx.Err() == nil {
+		f.addFinding("%s is frozen, and has not been replaced after %s", frozen.relay.name, recoveryTimeout)
+	}
+	sleep(ctx, longer)
+	return nil
+}
+
+func stopOwner(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+	b, away := pickOwner(f.relayGroup, r), randomUpTo(r, time.Second)
+	f.stopRelay(b)
+	sleep(ctx, away)
+	return f.relayGroup.start(b, r)
+}
+
+func addOrRemoveRelay(_ context.Context, f *faultEnv, r *rand.Rand) error {
+	there, free := f.relayGroup.findSlots(true), f.relayGroup.findSlots(false)
+	if len(free) > 0 && (len(there) <= 2 || r.IntN(2) == 0) {
+		b := pick(r, free)
+		f.logf("relay %d joins", b.number)
+		return f.relayGroup.start(b, r)
+	}
+	if len(there) > 2 {
+		f.stopRelay(pick(r, there))
+	}
+	return nil
+}
+
+// stopRelay stops a relay with SIGTERM. The relay must end in time, also during another fault.
+func (f *faultEnv) stopRelay(b *slot) {
+	f.logf("%s stopped", b.relay.name)
+	if err := b.relay.stop(stopTimeout); err != nil {
+		f.addFinding("%v", err)
+	}
+	b.relay = nil
+}
