@@ -54,10 +54,10 @@ func (o *outbox) declareQueues() error {
 		if o.quorum {
 			arguments["x-queue-type"] = "quorum"
 		}
-		if _, err := channel.QueueDeclare(q.name, true, false, false, false, arguments); err != nil {
+		if _, err := channel.QueueDeclare(o.qualify(q.name), true, false, false, false, arguments); err != nil {
 			return err
 		}
-		if err := channel.QueueBind(q.name, q.binding, exchange, false, nil); err != nil {
+		if err := channel.QueueBind(o.qualify(q.name), o.qualify(q.binding), exchange, false, nil); err != nil {
 			return err
 		}
 	}
@@ -94,12 +94,12 @@ func (c *consumer) run(ctx context.Context, log io.Writer) error {
 	defer pool.Close()
 	o := inbox.DefaultOptions()
 	o.Name, o.DeadLetterExchange = "chaos", deadLetters
-	o.AMQPURLs = c.link.vhostURLs(c.outbox.name)
+	o.AMQPURLs = c.link.vhostURLs(c.outbox.entry)
 	o.Database, o.Schema = pool, inbox.Schema(c.outbox.schema)
 	o.Handle, o.Observe = c.handle, c.observe
 	o.Logger = slog.New(slog.NewTextHandler(log, nil))
 	var group errgroup.Group
-	for _, o.Queue = range []string{queue, orderedQueue} {
+	for _, o.Queue = range []string{c.outbox.qualify(queue), c.outbox.qualify(orderedQueue)} {
 		consumer, err := inbox.New(o)
 		if err != nil {
 			return err
@@ -134,7 +134,7 @@ func (c *consumer) observe(m *inbox.Message, outcome inbox.Outcome) {
 	if err != nil || !c.ledger.knows(d.number) {
 		return // handle has recorded it
 	}
-	d.vhost = c.outbox.name
+	d.receiver = c.outbox.name
 	c.ledger.deliver(d, outcome)
 	c.mu.Lock()
 	dies := c.random.IntN(2000) == 0

@@ -30,7 +30,7 @@ type ledger struct {
 	failed      int                       // failed attempts of consumers
 	unexpected  []string                  // messages that no writer has sent
 	disorder    []string                  // effects of such events that were not applied right after those of the event before
-	misplaced   []string                  // messages in the vhost or with the name of another outbox
+	misplaced   []string                  // messages in a queue or with the name of another outbox
 	changedIDs  map[int]map[uuid.UUID]int // events that arrived with several ids, with the number of deliveries for each id
 }
 
@@ -125,7 +125,7 @@ type delivery struct {
 	number      int
 	id          uuid.UUID
 	attempt     int
-	vhost       string
+	receiver    string // the outbox whose consumer has received it
 	outboxName  string // the header x-outbox
 	redelivered bool   // RabbitMQ had delivered the same message before
 }
@@ -141,8 +141,8 @@ func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
 		return // the consumer tries the message again
 	}
 	e := &l.events[d.number]
-	if d.vhost != e.outbox.name {
-		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG VHOST: number %d of %s arrived in %q", d.number, e.outbox.name, d.vhost))
+	if d.receiver != e.outbox.name {
+		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG QUEUE: number %d of %s arrived in a queue of %q", d.number, e.outbox.name, d.receiver))
 	} else if d.outboxName != e.outbox.name {
 		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG NAME: number %d of %s has the x-outbox %q", d.number, e.outbox.name, d.outboxName))
 	}

@@ -41,10 +41,10 @@ func (w *writer) insertOrdered(ctx context.Context, tx pgx.Tx, t *transaction, n
 			update written set position = position + $2 where stream = $3 returning stream, position - $2 as before)
 		insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, routing_key, bulk)
 		select 'chaos', number::text, $5::text, json_build_object('number', number, 'filler', repeat('x', $4),
-		       'stream', stream, 'position', before + number - $1 + 1), 'stream ' || stream, 'ordered.event', $6::boolean
+		       'stream', stream, 'position', before + number - $1 + 1), 'stream ' || stream, $7::text, $6::boolean
 		from stream, generate_series($1::bigint, $1::bigint + $2::bigint - 1) as event (number)
 		order by event.number`, first, n, t.stream, w.size(n),
-		pick(w.random, []string{"ordered.event", "ordered.other"}), w.random.IntN(10) == 0)
+		pick(w.random, []string{"ordered.event", "ordered.other"}), w.random.IntN(10) == 0, w.outbox.qualify("ordered.event"))
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,9 +13,13 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// outbox is an outbox with its own vhost, writers and consumers.
+// patternEntry is the name of the entry in the config file that has a pattern of schemas, and of its vhost.
+const patternEntry = "tenants"
+
+// outbox is an outbox with its own queues, writers and consumers.
 type outbox struct {
-	name   string // also that of the vhost
+	name   string
+	entry  string // name of its entry in the config file, and of its vhost
 	schema string // also contains the tables of the writers and consumers
 	server int    // index in harness.databases
 	quorum bool
@@ -22,15 +27,19 @@ type outbox struct {
 	databaseURL, amqpURL string // without proxies; the search_path is the schema
 }
 
-// createOutboxes creates the outboxes, on each PostgreSQL server in turn. The servers have the same names of schemas, as shards do.
+// createOutboxes creates the outboxes, on each PostgreSQL server in turn. The servers have the same names of schemas, as shards do. If there
+// are several outboxes, those of the first server belong to one pattern, and so share a relay's connection to RabbitMQ.
 func (w *harness) createOutboxes(ctx context.Context, program string) error {
 	for i := range w.o.outboxes {
 		o := &outbox{name: "outbox", schema: "outbox", server: i % len(w.databases), quorum: w.o.quorum}
 		if w.o.outboxes > 1 {
 			o.name, o.schema = fmt.Sprint("tenant-", i+1), fmt.Sprint("outbox_", i/len(w.databases)+1)
 		}
+		if o.entry = o.name; w.o.outboxes > 1 && o.server == 0 {
+			o.entry, o.name = patternEntry, patternEntry+"."+o.schema
+		}
 		databaseURL := w.databases[o.server].DatabaseURL
-		o.databaseURL, o.amqpURL = databaseURL+"&search_path="+o.schema, w.servers.AMQPURL+o.name
+		o.databaseURL, o.amqpURL = databaseURL+"&search_path="+o.schema, w.servers.AMQPURL+o.entry
 		migrate := exec.CommandContext(ctx, program, "migrate", "--schema", o.schema)
 		migrate.Env = []string{"DATABASE_URL=" + databaseURL}
 		if out, err := migrate.CombinedOutput(); err != nil {
@@ -43,8 +52,13 @@ func (w *harness) createOutboxes(ctx context.Context, program string) error {
 		if err := o.withConn(ctx, func(conn *pgx.Conn) error { return execute(ctx, conn, statements) }); err != nil {
 			return fmt.Errorf("creating the application's tables: %w", err)
 		}
-		if err := o.createVhost(ctx, w.servers); err != nil {
-			return fmt.Errorf("creating the vhost %s: %w", o.name, err)
+		if len(w.outboxesOf(o.entry)) == 0 {
+			if err := o.createVhost(ctx, w.servers); err != nil {
+				return fmt.Errorf("creating the vhost %s: %w", o.entry, err)
+			}
+		}
+		if err := o.declareQueues(); err != nil {
+			return fmt.Errorf("declaring the queues of %s: %w", o.name, err)
 		}
 		w.outboxes = append(w.outboxes, o)
 	}
@@ -52,14 +66,20 @@ func (w *harness) createOutboxes(ctx context.Context, program string) error {
 }
 
 func (o *outbox) createVhost(ctx context.Context, broker *stack.Stack) error {
-	if _, err := broker.Rabbitmqctl(ctx, "add_vhost", o.name); err != nil {
+	if _, err := broker.Rabbitmqctl(ctx, "add_vhost", o.entry); err != nil {
 		return err
 	}
-	if _, err := broker.Rabbitmqctl(ctx, "set_permissions", "-p", o.name, "guest", ".*", ".*", ".*"); err != nil {
-		return err
-	}
-	return o.declareQueues()
+	_, err := broker.Rabbitmqctl(ctx, "set_permissions", "-p", o.entry, "guest", ".*", ".*", ".*")
+	return err
 }
+
+// outboxesOf returns the outboxes of an entry in the config file.
+func (w *harness) outboxesOf(entry string) []*outbox {
+	return slices.DeleteFunc(slices.Clone(w.outboxes), func(o *outbox) bool { return o.entry != entry })
+}
+
+// qualify returns the name of one of the outbox's queues, or one of its routing keys.
+func (o *outbox) qualify(name string) string { return o.name + "." + name }
 
 // withConn calls use with a new connection to the outbox's database.
 func (o *outbox) withConn(ctx context.Context, use func(*pgx.Conn) error) error {

@@ -241,10 +241,10 @@ func (w *harness) checkRelays(ctx context.Context) {
 	quiet := waitFor(ctx, cleanupTimeout, func() (ok bool) {
 		list, err := w.servers.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
 		connections = list
-		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays*len(w.outboxes)
+		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays*len(w.relayGroup.entries())
 	})
 	if !quiet {
-		w.addFinding("%d relays should have a connection to the broker for each outbox, but there are:\n%s", relays, connections)
+		w.addFinding("%d relays should have a connection to the broker for each entry, but there are:\n%s", relays, connections)
 	}
 	for _, b := range w.relayGroup.findSlots(true) {
 		goroutines, err := b.relay.metric("go_goroutines")

@@ -20,8 +20,8 @@ import (
 // The outbox "a" has committed the events 1 and 2 of one stream. The test gives consumers the messages of a faulty relay.
 func TestChecksCanFail(t *testing.T) {
 	type message struct {
-		number        int
-		vhost, header string
+		number           int
+		receiver, header string
 	}
 	conn, err := pgx.Connect(t.Context(), stacktest.NewDatabase(t))
 	if err != nil {
@@ -32,7 +32,7 @@ func TestChecksCanFail(t *testing.T) {
 		"":             {{1, "a", "a"}, {2, "a", "a"}},
 		"LOST":         {{1, "a", "a"}},
 		"OUT OF ORDER": {{2, "a", "a"}, {1, "a", "a"}},
-		"WRONG VHOST":  {{1, "a", "a"}, {2, "b", "a"}},
+		"WRONG QUEUE":  {{1, "a", "a"}, {2, "b", "a"}},
 		"WRONG NAME":   {{1, "a", "a"}, {2, "a", "b"}},
 		"REPEATED":     {{1, "a", "a"}, {2, "a", "a"}, {2, "a", "a"}},
 		"INVENTED":     {{1, "a", "a"}, {2, "a", "a"}, {3, "a", "a"}},
@@ -48,7 +48,7 @@ func TestChecksCanFail(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, sent := range messages {
-			c := &consumer{outbox: &outbox{name: sent.vhost}, ledger: w.ledger, random: rand.New(rand.NewPCG(1, 1))}
+			c := &consumer{outbox: &outbox{name: sent.receiver}, ledger: w.ledger, random: rand.New(rand.NewPCG(1, 1))}
 			m := &inbox.Message{OrderingKey: "stream 1", Delivery: amqp.Delivery{
 				MessageId: uuid.UUID{byte(sent.number)}.String(), CorrelationId: strconv.Itoa(sent.number),
 				Headers: amqp.Table{"x-outbox-attempt": "1", "x-outbox": sent.header},

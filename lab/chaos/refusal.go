@@ -42,7 +42,7 @@ func forbidPublishing(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting := randomBetween(r, time.Second, 10*time.Second)
 	f.logf("nobody may publish to the exchange of %s for %s", f.outbox.name, lasting)
 	permit := func(write string) error {
-		_, err := f.servers.Rabbitmqctl(ctx, "set_permissions", "-p", f.outbox.name, "guest", ".*", write, ".*")
+		_, err := f.servers.Rabbitmqctl(ctx, "set_permissions", "-p", f.outbox.entry, "guest", ".*", write, ".*")
 		return err
 	}
 	if err := permit("^(?!" + exchange + "$)"); err != nil {
@@ -61,8 +61,8 @@ func limitQueues(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	room, lasting := 1+r.IntN(5), randomBetween(r, time.Second, 10*time.Second)
 	f.logf("queues of %s have room for %d messages for %s", f.outbox.name, room, lasting)
 	limit := func(messages int) error {
-		_, err := f.servers.Rabbitmqctl(ctx, "set_policy", "-p", f.outbox.name, "--apply-to", "queues", "room", "^("+queue+"|"+orderedQueue+")$",
-			fmt.Sprintf(`{"max-length": %d}`, messages))
+		_, err := f.servers.Rabbitmqctl(ctx, "set_policy", "-p", f.outbox.entry, "--apply-to", "queues", "room of "+f.outbox.name,
+			"^("+f.outbox.qualify(queue)+"|"+f.outbox.qualify(orderedQueue)+")$", fmt.Sprintf(`{"max-length": %d}`, messages))
 		return err
 	}
 	if err := limit(room); err != nil {
@@ -81,7 +81,11 @@ func deleteExchange(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		f.logf("the operator has no luck: %.100q", err.Error())
 	}
 	sleep(ctx, lasting)
-	return f.retry(ctx, f.outbox.declareQueues)
+	var errs []error
+	for _, o := range f.outboxesOf(f.outbox.entry) {
+		errs = append(errs, f.retry(ctx, o.declareQueues))
+	}
+	return errors.Join(errs...)
 }
 
 func (o *outbox) deleteExchange() error {

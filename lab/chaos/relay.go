@@ -119,11 +119,11 @@ func (r *relay) countOwned() int {
 	return int(owned)
 }
 
-// metric returns the sum of all series of a metric.
+// metric returns the sum of all series of a metric, except the one for the pattern itself.
 func (r *relay) metric(name string) (value float64, err error) {
 	err = r.get("/metrics", func(lines *bufio.Scanner) {
 		for lines.Scan() {
-			if line := lines.Text(); strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
+			if line := lines.Text(); strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") && !strings.Contains(line, "*") {
 				v, _ := strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
 				value += v
 			}

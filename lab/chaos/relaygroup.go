@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,6 +27,7 @@ const (
 var settings = []string{
 	"OUTBOX_LEASE=" + lease.String(), "OUTBOX_CONFIRM_TIMEOUT=8s", "OUTBOX_SCAN_INTERVAL=2s", "OUTBOX_GRACE=" + grace.String(),
 	"OUTBOX_BATCH_SIZE=" + strconv.Itoa(batchSize), "OUTBOX_LOG_LEVEL=debug", "OUTBOX_LOG_FORMAT=json",
+	"OUTBOX_ROUTING_KEY={{.Outbox}}.{{.EventType}}",
 }
 
 // slot is a place for a relay process, with its own proxies to all servers. Only one fault at a time starts and stops relays, so that the
@@ -78,18 +80,31 @@ func (w *harness) newRelayGroup(program string, more ...string) (*relayGroup, er
 // connections and memory in another way.
 func (c *relayGroup) config(b *slot, behindPooler bool) string {
 	list := "outboxes:\n"
-	for _, o := range c.outboxes {
-		databaseURL := b.postgres[o.server].URL
-		lines := []string{"schema: " + o.schema, "database-url: " + databaseURL, "amqp-url: " + strings.Join(b.rabbitmq.vhostURLs(o.name), ",")}
+	for _, o := range c.entries() {
+		databaseURL, schema := b.postgres[o.server].URL, o.schema
+		if o.entry == patternEntry {
+			schema = "outbox_*"
+		}
+		lines := []string{"schema: " + schema, "database-url: " + databaseURL, "amqp-url: " + strings.Join(b.rabbitmq.vhostURLs(o.entry), ",")}
 		if behindPooler {
 			lines = append(lines, "listen-url: "+databaseURL)
 		}
 		if len(c.outboxes) == 1 {
 			return strings.Join(lines, "\n")
 		}
-		list += "- name: " + o.name + "\n  " + strings.Join(lines, "\n  ") + "\n"
+		list += "- name: " + o.entry + "\n  " + strings.Join(lines, "\n  ") + "\n"
 	}
 	return list
+}
+
+// entries returns the first outbox of each entry in the config file.
+func (c *relayGroup) entries() (first []*outbox) {
+	for _, o := range c.outboxes {
+		if !slices.ContainsFunc(first, func(other *outbox) bool { return other.entry == o.entry }) {
+			first = append(first, o)
+		}
+	}
+	return first
 }
 
 // start starts a new relay in the slot. One relay in four is told, by listen-url, that its database URLs lead to poolers.

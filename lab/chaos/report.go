@@ -36,7 +36,7 @@ func (w *harness) report(s totals) {
 		{"messages delivered", s.delivered},
 		{"lost", s.lost},
 		{"invented", s.invented},
-		{"in another vhost or under another name", len(w.ledger.misplaced)},
+		{"in another queue or under another name", len(w.ledger.misplaced)},
 		{"effects not exactly once", s.misapplied},
 		{"duplicates delivered", s.duplicates},
 		{"effects twice", s.twice},
