@@ -1,7 +1,7 @@
 -- Marks events: ends their claims, and writes what the relay has decided. The arrays have an element for each scanner.Mark.
 --   @term    of the relay; once it is over, events can only be marked as PUBLISHED
 --   @relay   the name of the relay, for the timeline
--- Returns the events that were not marked, and whether they still belong to their claim. If so, they are locked, or a trigger keeps them unchanged.
+-- Returns the events that were not marked, and whether their claim may still mark them. If so, they are locked, or a trigger keeps them unchanged.
 with marks as materialized (
   select * from unnest(@ids::uuid[], @claim_ids::uuid[], @wakes::text[], @ages::float8[], @statuses::text[], @waits_for::text[], @waits_on::text[],
                        @holds_key::boolean[], @delays::float8[], @outcomes::text[], @codes::int[], @errors::text[])
@@ -31,6 +31,6 @@ with marks as materialized (
   from locked m where e.ctid = m.tid
   returning e.id
 )
-select m.id, e.id is not null as is_claimed
+select m.id, e.id is not null and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}}) as is_claimed
 from marks m left join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}} and e.claim_id = m.claim_id
 where m.id not in (select id from marked) and e.status is distinct from 'PUBLISHED'
