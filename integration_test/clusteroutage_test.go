@@ -44,7 +44,7 @@ func TestClusterOutages(t *testing.T) {
 			strike(t, leader)
 			stop()
 			duplicates := o.reconcile(l, c)
-			o.nobodyPays(false)
+			o.noAttemptSpent()
 			said := map[string]int{}
 			for _, line := range relay.lines(mark) {
 				t.Log(line.text)

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -12,15 +13,7 @@ func TestSchemaFromADumpWithoutData(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	o.insert(newLedger(), "not in the dump", 3)
-	dump, err := stacktest.PostgresCommand(t, "pg_dump", "--schema-only", o.databaseURL).Output()
-	must(t, err)
-	o.exec("drop schema outbox cascade")
-	restore := stacktest.PostgresCommand(t, "psql", "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", o.databaseURL)
-	restore.Stdin = bytes.NewReader(dump)
-	if out, err := restore.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	o.pool.Reset() // because of its prepared statements
+	o.restore(o.dump("--schema-only"))
 
 	c, l := o.consume(), newLedger()
 	relay := o.relay(noScan).ready()
@@ -31,6 +24,57 @@ func TestSchemaFromADumpWithoutData(t *testing.T) {
 		t.Errorf("migrate: exit code %d and %s", code, said)
 	}
 	relay.stop()
+}
+
+// The dump is made while a relay runs, so it also names an owner that no longer exists.
+func TestDeadEventHoldsItsKeyAfterARestore(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c := o.consume("routable")
+	enqueue := func(eventType, key string) {
+		o.exec("select outbox.enqueue('a', '1', $1, '{}', ordering_key => $2)", eventType, key)
+	}
+	await := func(condition string, n int) {
+		t.Helper()
+		o.eventually(fmt.Sprint(n, " events with ", condition), func() bool { return o.count("select count(*) from outbox.events where "+condition) == n })
+	}
+	relay := o.relay(noScan, "--unroutable=dead").ready()
+	enqueue("unroutable", "stuck")
+	enqueue("routable", "stuck")
+	await("status = 'DEAD' or waits_for = 'key'", 2)
+	dump := o.dump()
+	relay.stop()
+	o.restore(dump)
+
+	relay = o.relay(noScan).ready()
+	enqueue("routable", "stuck")
+	enqueue("routable", "free")
+	await("status = 'PUBLISHED' and ordering_key = 'free'", 1)
+	await("status = 'PENDING' and waits_for = 'key'", 2)
+	o.eventually("only the other key's event is consumed", func() bool { return c.messages() == 1 })
+	o.mustRun("discard", "--status=DEAD", "--reason=test", "--yes")
+	o.eventually("the held events follow", func() bool { return c.events() == 3 })
+	relay.stop()
+}
+
+// dump returns the output of pg_dump.
+func (o *outbox) dump(flags ...string) []byte {
+	o.tb.Helper()
+	dump, err := stacktest.PostgresCommand(o.tb, "pg_dump", append(flags, o.databaseURL)...).Output()
+	must(o.tb, err)
+	return dump
+}
+
+// restore replaces the outbox with that of a dump.
+func (o *outbox) restore(dump []byte) {
+	o.tb.Helper()
+	o.exec("drop schema outbox cascade")
+	psql := stacktest.PostgresCommand(o.tb, "psql", "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", o.databaseURL)
+	psql.Stdin = bytes.NewReader(dump)
+	if out, err := psql.CombinedOutput(); err != nil {
+		o.tb.Fatalf("%v\n%s", err, out)
+	}
+	o.pool.Reset() // because of its prepared statements
 }
 
 // A test suite empties all tables between its tests, which insert as many events as the one before, more, or fewer.

@@ -6,12 +6,18 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
 // failing is a build that kills itself where OUTBOX_FAILPOINT says so.
 var failing = newVariant("failing", append(detector(), "-tags=failpoints")...)
+
+// oneClaim is a number of events that fit into the first claim of a relay.
+const oneClaim = 10
 
 // dies waits for its death by SIGKILL.
 func (p *process) dies() {
@@ -25,45 +31,39 @@ func (p *process) dies() {
 // One batch is in flight when the relay dies. What the next relay finds, and what comes twice, depends on how far it was.
 func TestDeathAtEachPointOfABatch(t *testing.T) {
 	t.Parallel()
-	const batch = 50
 	for _, test := range []struct {
 		point               string
 		left                string // the events' status after the death
-		attempts, came      int    // of each event in the end
+		takeovers, came     int    // of each event in the end
 		mayComeAsOftenAgain bool   // since the death was beside the socket's write
 	}{
-		{point: "claimed", left: "PUBLISHING", attempts: 2, came: 1},
-		{point: "sent", left: "PUBLISHING", attempts: 2, came: 1, mayComeAsOftenAgain: true},
-		{point: "confirmed", left: "PUBLISHING", attempts: 2, came: 2},
-		{point: "marked", left: "PUBLISHED", attempts: 1, came: 1},
+		{point: "claimed", left: "PUBLISHING", takeovers: 1, came: 1},
+		{point: "sent", left: "PUBLISHING", takeovers: 1, came: 1, mayComeAsOftenAgain: true},
+		{point: "confirmed", left: "PUBLISHING", takeovers: 1, came: 2},
+		{point: "marked", left: "PUBLISHED", takeovers: 0, came: 1},
 	} {
 		t.Run(test.point, func(t *testing.T) {
 			t.Parallel()
 			o := newOutbox(t)
 			c := o.consume()
 			l := newLedger()
-			o.insert(l, "first", batch)
-			flags := append([]string{"--batch-size=50"}, longLease...)
-			o.running(failing, "OUTBOX_FAILPOINT="+test.point).relay(flags...).dies()
-			if n := o.count("select count(*) from "+o.events+" where status = $1 and attempts = 1", test.left); n != batch {
-				t.Errorf("%d of %d events are %s after the death", n, batch, test.left)
+			o.insert(l, "first", oneClaim)
+			o.running(failing, "OUTBOX_FAILPOINT="+test.point).relay(longLease...).dies()
+			if n := o.count("select count(*) from "+o.events+" where status = $1 and attempts = 1", test.left); n != oneClaim {
+				t.Errorf("%d of %d events are %s after the death", n, oneClaim, test.left)
 			}
 
-			next := o.relay(flags...).ready()
-			o.insert(l, "second", batch)
-			o.eventually("the messages are consumed", func() bool { return c.messages() >= (test.came+1)*batch })
+			next := o.relay(longLease...).ready()
+			o.insert(l, "second", oneClaim)
+			o.eventually("the messages are consumed", func() bool { return c.messages() >= (test.came+1)*oneClaim })
 			twice := o.reconcile(l, c)
-			if want := (test.came - 1) * batch; twice != want && (!test.mayComeAsOftenAgain || twice > batch) {
+			if want := (test.came - 1) * oneClaim; twice != want && (!test.mayComeAsOftenAgain || twice > oneClaim) {
 				t.Errorf("%d events came twice, want %d", twice, want)
 			}
-			if n := o.count("select count(*) from "+o.events+` where event_type = 'first' and attempts = $1 and lease_expiries = $1 - 1`,
-				test.attempts); n != batch {
-				t.Errorf("%d of %d events have had %d attempts, all but one ended by a takeover", n, batch, test.attempts)
+			if n := o.count("select count(*) from "+o.events+" where event_type = 'first' and takeovers = $1", test.takeovers); n != oneClaim {
+				t.Errorf("%d of %d events have had %d takeovers", n, oneClaim, test.takeovers)
 			}
-			if n := o.count("select max(attempts) from " + o.events + " where event_type = 'second'"); n != 1 {
-				t.Errorf("events that came after the death have had up to %d attempts", n)
-			}
-			o.attemptsGrow(c)
+			o.noAttemptSpent()
 			next.stop()
 		})
 	}
@@ -78,22 +78,11 @@ func TestDeathWithinAMark(t *testing.T) {
 	l := newLedger()
 	flags := []string{noScan, "--lease=12s", "--confirm-timeout=10s"}
 	relay := o.relay(flags...).ready()
-	o.exec(`create function wait() returns trigger language plpgsql set lock_timeout = 0 as $$
-		begin perform pg_advisory_xact_lock(1); return new; end $$`)
-	o.exec(`create trigger wait before update on ` + o.events + ` for each row when (new.status = 'PUBLISHED') execute function wait()`)
-	holder := o.connect()
-	defer func() { _ = holder.Close(context.Background()) }()
-	if _, err := holder.Exec(t.Context(), "select pg_advisory_lock(1)"); err != nil {
-		t.Fatal(err)
-	}
+	held := o.holdUpdatesTo("PUBLISHED")
 	o.insert(l, "marked", 1)
-	o.eventually("the mark waits", func() bool {
-		return o.count("select count(*) from pg_locks where locktype = 'advisory' and objid = 1 and not granted") > 0
-	})
+	held.await(0)
 	relay.kill()
-	if _, err := holder.Exec(t.Context(), "select pg_advisory_unlock(1)"); err != nil {
-		t.Fatal(err)
-	}
+	held.release()
 	o.allPublished()
 	next := o.relay(flags...).ready()
 	o.insert(l, "later", 1)
@@ -103,38 +92,64 @@ func TestDeathWithinAMark(t *testing.T) {
 	next.stop()
 }
 
-// It kills every relay that claims or sends it. Tried twice in company and then alone, it ends DEAD.
+// heldUpdates lets statements wait in the server.
+type heldUpdates struct {
+	o      *outbox
+	holder *pgx.Conn
+}
+
+// holdUpdatesTo lets each statement that gives an event this status wait until release is called.
+func (o *outbox) holdUpdatesTo(status string) heldUpdates {
+	o.tb.Helper()
+	h := heldUpdates{o, o.connect()}
+	o.tb.Cleanup(h.release)
+	_, err := h.holder.Exec(o.tb.Context(), `select pg_advisory_lock(1);
+		create function wait() returns trigger language plpgsql set lock_timeout = 0 as $$
+		begin perform pg_advisory_xact_lock_shared(1); return new; end $$;
+		create trigger wait before update on `+o.events+` for each row when (new.status = '`+status+`') execute function wait()`)
+	must(o.tb, err)
+	return h
+}
+
+// await returns when a statement has waited for the duration d.
+func (h heldUpdates) await(d time.Duration) {
+	h.o.tb.Helper()
+	h.o.eventually("a statement waits", func() bool {
+		return h.o.count(`select count(*) from pg_stat_activity
+			where datname = current_database() and wait_event = 'advisory' and query_start <= clock_timestamp() - $1::interval`, d) > 0
+	})
+}
+
+func (h heldUpdates) release() { _ = h.holder.Close(context.Background()) }
+
+// One event kills every relay that claims or sends it. The events before and after it share its first takeovers, but only it ends DEAD.
 func TestEventThatKillsEveryRelayEndsDead(t *testing.T) {
 	t.Parallel()
-	const attempts = 3
+	const deaths = 5 // although --max-attempts is lower
 	for _, point := range []string{"claimed", "sent", "confirmed"} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			o := newOutbox(t)
 			c := o.consume("innocent")
 			l := newLedger()
-			o.insert(l, "innocent", 20)
+			o.insert(l, "innocent", 5)
 			o.insert(newLedger(), "poison", 1)
+			o.insert(l, "innocent", 40)
 			doomed := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_TYPE=poison")
-			run := func() *process { return doomed.relay(append([]string{"--max-attempts=3"}, longLease...)...) }
-			for range attempts {
+			run := func() *process { return doomed.relay(append([]string{"--max-attempts=1"}, longLease...)...) }
+			for range deaths {
 				run().dies()
 			}
-			last := run().ready()
-			o.eventually("the poison is DEAD", func() bool {
-				return o.count("select count(*) from "+o.events+` where event_type = 'poison' and status = 'DEAD' and attempts = $1
-					and last_error like '%the relay that had claimed this event died or was stopped%'`, attempts) == 1
-			})
-			o.eventually("the innocent are consumed", func() bool { return c.events() == l.count() })
-			o.eventually("the innocent are PUBLISHED", func() bool {
-				return o.count("select count(*) from "+o.events+" where event_type = 'innocent' and status = 'PUBLISHED'") == l.count()
-			})
-			if n := o.count("select max(attempts) from " + o.events + " where event_type = 'innocent'"); n > 3 {
-				t.Errorf("an innocent event has paid %d attempts, want 3 at most: two in its company, and its own", n)
-			}
-			if line := last.logged("event is DEAD, will not be retried"); !strings.Contains(line, `"attempt":3`) ||
-				!strings.Contains(line, "its relay died or was stopped at every attempt") {
+			last := run()
+			if line := last.logged("event is DEAD, will not be retried"); !strings.Contains(line, `"event_type":"poison"`) ||
+				!strings.Contains(line, "5 relays in a row died") {
 				t.Errorf("logged %s", line)
+			}
+			o.exec("delete from " + o.events + " where event_type = 'poison' and status = 'DEAD'")
+			o.reconcile(l, c)
+			o.noAttemptSpent()
+			if all, takenOver := last.metric("outbox_dead_total"), last.metric(`outbox_dead_total{reason="taken_over"}`); all != 1 || takenOver != 1 {
+				t.Errorf("%v events became DEAD, %v of them by takeovers; want 1", all, takenOver)
 			}
 			last.stop()
 		})

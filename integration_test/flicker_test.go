@@ -57,9 +57,7 @@ func TestManyOutagesLeaveNothingBehind(t *testing.T) {
 		return sessions <= most && database.Open() <= most
 	})
 	o.eventually("one connection to RabbitMQ", func() bool { return broker.Open() == 1 && o.brokerConnections() == 1 })
-	if n := o.count("select count(*) from " + o.events + " where status = 'DEAD' or attempts - lease_expiries <> 1"); n > 0 {
-		t.Errorf("%d events have paid with more than their lease", n)
-	}
+	o.noAttemptSpent()
 	relay.stop()
 }
 

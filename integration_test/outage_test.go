@@ -74,7 +74,7 @@ func (o *outbox) endureOne(part string, relay *process, l *ledger, c *consumer, 
 	relay.ready()
 	t.Logf("%d events waited at its end and were consumed %s later; %d were repeated so far", left,
 		time.Since(returned).Round(time.Millisecond), duplicates)
-	o.nobodyPays(false)
+	o.noAttemptSpent()
 	o.saidLittle(relay, mark, part, outage, int(time.Since(began).Minutes()))
 }
 
@@ -90,28 +90,13 @@ func (o *outbox) inABurst(l *ledger, c *consumer, eventType string, n int) {
 	})
 }
 
-// nobodyPays wants one attempt of each event, and no more than one more of those that were in flight, where that may be.
-func (o *outbox) nobodyPays(mayCost bool) {
+// noAttemptSpent checks that each event has had exactly one attempt, and that none is DEAD.
+func (o *outbox) noAttemptSpent() {
 	o.tb.Helper()
-	count := func(what string) int {
-		return o.count("select count(*) from " + o.events + " where event_type <> 'filler' and " + what)
-	}
-	if n := count("status = 'DEAD'"); n > 0 {
-		o.tb.Errorf("%d events are DEAD", n)
-	}
-	switch n := count("attempts <> 1"); {
-	case n == 0:
-	case !mayCost:
-		o.tb.Errorf("%d events have paid for the outage", n)
-	default:
-		o.tb.Logf("%d events paid an attempt: their relay ended before it could mark them", n)
-		if n > inFlight || count("attempts - lease_expiries <> 1") > 0 {
-			o.tb.Errorf("%d events have paid, want those alone whose lease had ended, at most %d", n, inFlight)
-		}
+	if n := o.count("select count(*) from " + o.events + " where event_type <> 'filler' and (attempts <> 1 or status = 'DEAD')"); n > 0 {
+		o.tb.Errorf("%d events have spent an attempt, or are DEAD", n)
 	}
 }
-
-const inFlight = 4 * 100 // events, at most, with a batch size of 100
 
 // saidLittle wants one line when the outage begins and one when it is over, and nothing else but what became of events. The log repeats
 // what lasts once a minute.
@@ -147,6 +132,9 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 		if part == "database" && (strings.HasPrefix(message, "listener is ") || slices.Contains(onceInAnOutage, message)) {
 			limit = fewOutages
 		}
+		if part == "broker" && (message == gaveUpOutbox || message == ownsOutbox) {
+			limit = 1
+		}
 		if outage.setup && strings.HasPrefix(message, "the database is ") {
 			limit = 1
 		}
@@ -164,12 +152,12 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 // late is said once a minute for each cause, so its number depends on how long a test takes.
 const late = "events were late"
 
-// fewOutages is the maximum number of outages of the database that the relay may report during one. On a busy machine a slow renewal of the
-// leases counts as another outage, and on a full disk a little room is found now and then.
+// fewOutages is the maximum number of outages of the database that the relay may report during one. On a full disk, for example, a little
+// room is found now and then.
 const fewOutages = 5
 
 // onceInAnOutage of the database, and only in one, these are said.
 var onceInAnOutage = []string{
-	"can't take over events", "published events not pruned", "report not saved: outbox-relay status can't show how this relay finds its events",
-	"polling more often while the listener is down", "the listener works again: polling at the scan interval",
+	"published events not pruned", "report not saved: outbox-relay status can't show how this relay finds its events",
+	ownsOutbox, lostOutbox, "outcomes not saved: the events are sent again in the next term",
 }

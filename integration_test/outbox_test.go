@@ -118,14 +118,6 @@ func (o *outbox) eventually(what string, is func() bool) {
 	stacktest.Eventually(o.tb, what, is)
 }
 
-// endLeases has the leases of all claims end now: those of relays that are dead or suspended, when no other is at work. Tests need
-// not wait then, and can give the living so long a lease that they keep it on a machine that is busy for seconds.
-func (o *outbox) endLeases() {
-	o.tb.Helper()
-	o.exec("update " + o.events + ` set claim_expires_at = clock_timestamp(),
-		available_at = case when available_at > created_at then clock_timestamp() else available_at end where status = 'PUBLISHING'`)
-}
-
 // allPublished waits until nothing is left to do.
 func (o *outbox) allPublished() {
 	o.tb.Helper()

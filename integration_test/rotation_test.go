@@ -62,7 +62,7 @@ func TestPasswordsChangeWhileTheRelayRuns(t *testing.T) {
 	o.eventually("events flow again", func() bool { return c.events() > seen+100 })
 	stop()
 	o.reconcile(l, c)
-	o.nobodyPays(false)
+	o.noAttemptSpent()
 	relay.stop()
 	relay.keptSecret(secretURLs...)
 }

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -39,7 +38,7 @@ func (o *outbox) nothingClaimed() {
 	}
 }
 
-// The one that stops has sent events into a black hole; the one that stays is asleep and has seen none of them.
+// The one that stops has sent events into a black hole; the one that stays stands by.
 func TestAnotherRelayGetsWhatIsHandedBack(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
@@ -48,11 +47,8 @@ func TestAnotherRelayGetsWhatIsHandedBack(t *testing.T) {
 	relay := o.stuck(l, 100, "--grace=8s")
 	other := o.relay(noScan).ready()
 	relay.stop()
-	if regexp.MustCompile("other relays not notified.*deadline exceeded").MatchString(relay.log.String()) {
-		o.exec("select pg_notify('outbox_relay', $1)", o.schema) // the relay gives PostgreSQL only a second for it
-	}
 	o.reconcile(l, c) // which the scan would not have done within the hour
-	other.scanFoundNothing()
+	o.noAttemptSpent()
 	other.stop()
 }
 

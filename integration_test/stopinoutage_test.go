@@ -63,7 +63,7 @@ func TestStopInAnOutage(t *testing.T) {
 			o.stopIn(l, c, relay, func() { test.strike(t, database, broker) }, test.unwritable)
 			next := o.relay(hasty...).ready()
 			o.reconcile(l, c)
-			o.nobodyPays(test.unwritable)
+			o.noAttemptSpent()
 			next.stop()
 		})
 	}
@@ -102,7 +102,7 @@ func TestStopInAnAlarm(t *testing.T) {
 	must(t, servers.SetMemoryAlarm(t.Context(), false))
 	next := o.relay(hasty...).ready()
 	o.reconcile(l, c)
-	o.nobodyPays(false)
+	o.noAttemptSpent()
 	next.stop()
 }
 
@@ -115,5 +115,4 @@ func (o *outbox) stopIn(l *ledger, c *consumer, relay *process, strike func(), u
 	if !unwritable {
 		o.nothingClaimed()
 	}
-	o.endLeases()
 }

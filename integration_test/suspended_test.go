@@ -7,27 +7,26 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// The relay sleeps past its lease with a batch in hand, another takes the events over, and the sleeper wakes up, goes on
+// The relay freezes with a batch in hand, another takes the outbox over, and the sleeper wakes up, goes on
 // where it was, and wants to write back what it knows of them.
 func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 	t.Parallel()
 	for _, point := range []string{"claimed", "sent", "confirmed"} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
-			const events = 30
+			const events = oneClaim
 			o := newOutbox(t)
 			c := o.consume()
 			l := newLedger()
 			o.insert(l, "first", events)
-			flags := []string{noScan, "--lease=12s", "--confirm-timeout=10s"}
-			sleeper := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(flags...)
+			sleeper := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(longLease...)
 			sleeper.suspended()
-			o.endLeases()
-			other := o.relay(flags...).ready()
+			other := o.relay(longLease...).ready()
 			o.reconcile(l, c)
 			marked := o.rows()
 
@@ -35,7 +34,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			o.eventually("the sleeper finds its leases lost", func() bool {
 				return sleeper.metric("outbox_lease_lost_total") == events
 			})
-			if line := sleeper.logged("lease lost"); !strings.Contains(line, `"events":30`) {
+			if line := sleeper.logged("lease lost"); !strings.Contains(line, fmt.Sprint(`"events":`, events)) {
 				t.Errorf("logged %q", line)
 			}
 			if now := o.rows(); !slices.Equal(now, marked) {
@@ -44,6 +43,8 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			if n := other.metric("outbox_lease_lost_total"); n != 0 {
 				t.Errorf("the other lost %v leases", n)
 			}
+			sleeper.logged(lostOutbox)
+			sleeper.standsBy()
 			other.stop()
 			sleeper.ready()
 			o.insert(l, "later", events)
@@ -53,6 +54,50 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			sleeper.stop()
 		})
 	}
+}
+
+// The owner freezes while PostgreSQL sends it more than the sockets can buffer. So the claim can't end, and keeps its locks.
+func TestOwnerFreezesWhileItReadsALargeClaim(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.freezeInALargeClaim(o)
+}
+
+//test:slow needs PgBouncer
+func TestOwnerFreezesWhileItReadsALargeClaimBehindAPooler(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.freezeInALargeClaim(o.behindPooler(o.databaseURL))
+}
+
+// freezeInALargeClaim starts its relays with the URLs of way.
+func (o *outbox) freezeInALargeClaim(way *outbox) {
+	c, l := o.consume(), newLedger()
+	owner, standby := way.ownerAndStandby(longLease...)
+	standby.signal(syscall.SIGSTOP) // until the claim is stuck
+	held := o.holdUpdatesTo("PUBLISHING")
+	rows, err := o.pool.Query(o.tb.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
+		select 'test', 'a', 'large', json_build_object('number', number, 'padding', repeat('x', $2)) from unnest($1::int[]) number
+		returning id, (payload->>'number')::int, available_at`, l.reserve(2), 16<<20-1000)
+	must(o.tb, err)
+	must(o.tb, l.addRows(rows))
+	held.await(0)
+	owner.signal(syscall.SIGSTOP)
+	held.release()
+	o.eventually("PostgreSQL waits for the owner", func() bool {
+		return o.count("select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'ClientWrite'") > 0
+	})
+	standby.signal(syscall.SIGCONT)
+	standby.takesOver(time.Now())
+	o.reconcile(l, c)
+	marked := o.rows()
+
+	owner.signal(syscall.SIGCONT)
+	owner.standsBy()
+	if now := o.rows(); !slices.Equal(now, marked) {
+		o.tb.Errorf("the old owner has changed what the new one had marked: %q, and before %q", now, marked)
+	}
+	o.noAttemptSpent()
 }
 
 // suspended waits until the process is stopped: the state T of proc(5).

@@ -1,6 +1,9 @@
 package integration_test
 
 import (
+	"context"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,75 +16,216 @@ import (
 // longLease puts the end of leases beyond the end of the test.
 var longLease = []string{noScan, "--lease=2h", "--confirm-timeout=1h"}
 
-// wantAttempts checks the attempts of all events of a type.
-func (o *outbox) wantAttempts(eventType string, attempts int) {
-	o.tb.Helper()
-	if n := o.count("select count(*) from "+o.events+" where event_type = $1 and (attempts <> $2 or lease_expiries <> $2 - 1)", eventType, attempts); n > 0 {
-		o.tb.Errorf("%d events of the type %s have not had %d attempts", n, eventType, attempts)
+// takesOver waits until the relay owns the outbox, and logs the time since the fault.
+func (p *process) takesOver(faultAt time.Time) {
+	p.tb.Helper()
+	p.owns()
+	p.tb.Logf("takeover after %s", time.Since(faultAt).Round(10*time.Millisecond))
+}
+
+// faultyOwner is an owner with its connections to both servers.
+type faultyOwner struct {
+	*process
+	database, broker *stacktest.Proxy
+}
+
+// ownerFaults are the ways in which an owner fails.
+var ownerFaults = map[string]func(faultyOwner){
+	"killed":                  func(o faultyOwner) { o.kill() },
+	"frozen":                  func(o faultyOwner) { o.signal(syscall.SIGSTOP) },
+	"cut off from PostgreSQL": func(o faultyOwner) { o.database.Cut() },
+	"PostgreSQL is silent":    func(o faultyOwner) { o.database.Stall() },
+	"cut off from RabbitMQ":   func(o faultyOwner) { o.broker.Cut() },
+	"RabbitMQ is silent":      func(o faultyOwner) { o.broker.Stall() },
+}
+
+// The owner fails while events flow. Neither a scan nor the end of a lease helps. When it has recovered, it stands by.
+func TestStandbyReplacesAFailedOwner(t *testing.T) {
+	t.Parallel()
+	for name, fault := range ownerFaults {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := newOutbox(t)
+			c, l := o.consume(), newLedger()
+			owner := faultyOwner{database: stacktest.NewProxy(t, o.databaseURL), broker: stacktest.NewProxy(t, o.amqpURL)}
+			owner.process = o.via(owner.database.URL, owner.broker.URL).relay(longLease...).ready().owns()
+			standby := o.relay(longLease...).standsBy()
+			stop := o.stream(l, 1, 50*time.Millisecond)
+			o.eventually("events flow", func() bool { return c.events() > 100 })
+			fault(owner)
+			standby.takesOver(time.Now())
+			stop()
+			o.reconcile(l, c)
+
+			if name != "killed" {
+				owner.signal(syscall.SIGCONT)
+				owner.database.Resume(t)
+				owner.broker.Resume(t)
+				owner.standsBy()
+			}
+			o.insert(l, "later", 10)
+			o.reconcile(l, c)
+			o.noAttemptSpent()
+			standby.stop()
+		})
 	}
 }
 
-// awaitTakeover returns when a relay has taken over an event of a relay that does not exist. By then it would also have taken those of any other
-// relay that it believes to be dead.
-func (o *outbox) awaitTakeover(meanwhile func()) {
-	o.tb.Helper()
-	o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, attempts, lease_expiries, claim_id, claimed_by,
-		claim_expires_at) values ('test', 'a', 'orphan', '{}', 'PUBLISHING', 1000, 1, gen_random_uuid(), 1, 'infinity')`)
-	o.eventually("the orphan is taken over", func() bool {
-		meanwhile()
-		return o.count("with d as (delete from "+o.events+" where event_type = 'orphan' and status = 'DEAD' returning id) select count(*) from d") == 1
+// An idle owner has promised no sign of life before its next scan, and has renewed that promise since the standby has last looked. One
+// notification must be enough to replace it.
+func TestOneEventReplacesADeadIdleOwner(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c, l := o.consume(), newLedger()
+	owner, standby := o.ownerAndStandby(longLease...)
+	o.insertDue(l, "scheduled", 1, "now() + interval '5 seconds'") // its claim renews the promise without a notification
+	o.reconcile(l, c)
+	o.eventually("the owner is idle", func() bool {
+		return o.count("select (last_value / 1000 - date_part('epoch', now()))::int from outbox.heartbeat") > 60
 	})
+	owner.kill()
+	o.insert(l, "one", 1)
+	standby.takesOver(time.Now())
+	o.reconcile(l, c)
 }
 
+// The owner dies while it waits for confirms, and no other event is written.
 func TestTakeoverAfterAKillButNotAfterALostListener(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	c, l := o.consume(), newLedger()
-	first := o.stuck(l, 20, longLease...)
+	owner := o.stuck(l, 20, longLease...)
+	standby := o.relay(longLease...).standsBy()
 	listener := "select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener + " and application_name like '%/' || $1::int"
-	other := o.relay(longLease...).ready()
-	for cuts := 0; cuts < 5; {
-		o.awaitTakeover(func() { cuts += o.count(listener, first.cmd.Process.Pid) })
+	for range 5 {
+		o.eventually("the owner listens", func() bool { return o.count(listener, owner.cmd.Process.Pid) > 0 })
 	}
-	if n := o.count("select count(*) from " + o.events + " where status = 'PUBLISHING' and timeline is null"); n != 20 {
-		t.Errorf("a relay that has lost only its listener has kept %d of 20 events", n)
+	if standby.timesLogged(ownsOutbox) > 0 {
+		t.Error("a relay that has lost only its listener was replaced")
 	}
-	first.kill()
+	owner.kill()
+	standby.takesOver(time.Now())
 	if repeats := o.reconcile(l, c); repeats != 0 {
 		t.Errorf("%d events came twice", repeats)
 	}
-	o.wantAttempts("stuck", 2)
-	other.stop()
+	o.noAttemptSpent()
+	standby.stop()
 }
 
 //test:slow needs PgBouncer
 func TestTakeoverBehindAPooler(t *testing.T) {
 	t.Parallel()
-	o := newOutbox(t)
-	c, l := o.consume(), newLedger()
-	behind := o.behindPooler(o.databaseURL)
-	behind.stuck(l, 20, longLease...).kill()
-	next := behind.relay(longLease...)
-	o.reconcile(l, c)
-	o.wantAttempts("stuck", 2)
-	next.stop()
+	for name, listenURL := range map[string]func(*outbox) string{
+		"with notifications": func(o *outbox) string { return o.databaseURL },
+		"without":            func(*outbox) string { return throughPooler },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := newOutbox(t)
+			o.replaceOwners(o.behindPooler(listenURL(o)), "--scan-interval=1s")
+		})
+	}
 }
 
-// Behind a pooler only the listener holds the presence lock.
-//
-//test:slow needs PgBouncer
-func TestLostListenerBehindAPoolerIsNoDeath(t *testing.T) {
+func TestTakeoverWithoutNotifications(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	direct := stacktest.NewProxy(t, o.databaseURL)
-	o.behindPooler(direct.URL).stuck(newLedger(), 20, longLease...)
-	direct.Cut()
-	o.eventually("the claims say that their relay has no lock", func() bool {
-		return o.count("select count(*) from "+o.events+" where claimed_by < 0") == 20
+	o.replaceOwners(o, "--wake=none", "--scan-interval=1s")
+}
+
+func TestOrderHoldsThroughTakeovers(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.replaceOwners(o)
+}
+
+// replaceOwners kills, freezes and stops one owner after another, while events with ordering keys flow. A frozen owner wakes when the next one
+// is at work. No event may be lost, spend an attempt, or arrive before an earlier one of its key. The relays get the URLs of way.
+func (o *outbox) replaceOwners(way *outbox, flags ...string) {
+	const keys = 5
+	flags = slices.Concat(longLease, flags)
+	c, l := o.consume(), newLedger()
+	writing, stop := context.WithCancel(o.tb.Context())
+	defer stop()
+	wait := o.writers(l, 1, func(ctx context.Context, w *writer) error {
+		for tick := time.Tick(100 * time.Millisecond); writing.Err() == nil; <-tick {
+			if l.count()-c.events() > 40*keys { // a busy machine would never catch up
+				continue
+			}
+			rows, _ := w.conn.Query(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, ordering_key, payload)
+				select 'test', 'a', 'ordered', number % $2, json_build_object('number', number) from unnest($1::int[]) number
+				returning id, (payload->>'number')::int, available_at`, l.reserve(4*keys), keys)
+			if err := l.addRows(rows); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
-	o.relay(longLease...).ready()
-	o.awaitTakeover(func() {})
-	o.wantAttempts("stuck", 1)
+	flows := func() {
+		written := l.count()
+		o.eventually("events flow", func() bool { return c.events() > written+rand.IntN(100) })
+	}
+	owner := way.relay(flags...).owns()
+	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM, syscall.SIGSTOP, syscall.SIGKILL} {
+		standby := way.relay(flags...)
+		o.eventually("a standby", func() bool { return standby.timesLogged(standingBy) > 0 })
+		flows()
+		o.tb.Log("the owner gets the signal:", signal)
+		owner.signal(signal)
+		standby.takesOver(time.Now())
+		if signal == syscall.SIGSTOP {
+			owner.signal(syscall.SIGCONT)
+			flows()
+			owner.stop()
+		}
+		owner = standby
+	}
+	stop()
+	wait()
+	o.reconcile(l, c)
+	o.noAttemptSpent()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	arrivals := map[int]time.Time{}
+	for _, deliveries := range c.deliveries {
+		arrivals[deliveries[0].number] = deliveries[0].at
+	}
+	for number, at := range arrivals {
+		if at.Before(arrivals[number-keys]) {
+			o.tb.Errorf("event %d has overtaken event %d with the same key", number, number-keys)
+		}
+	}
+}
+
+// Each owner is stopped when its successor is ready. The successor finds the outbox free, so it has not waited for the owner's silence.
+func TestRollingRestartHandsOver(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c, l := o.consume(), newLedger()
+	owner := o.relay(longLease...).ready().owns()
+	replace := func() {
+		next := o.relay(longLease...).standsBy()
+		owner.signal(syscall.SIGTERM)
+		next.takesOver(time.Now())
+		owner.logged(gaveUpOutbox)
+		if line := next.logged(ownsOutbox); !strings.Contains(line, `"previous_owner":"none"`) {
+			t.Errorf("logged %s", line)
+		}
+		owner = next
+	}
+	replace() // while it is idle
+	stop := o.stream(l, 2, 20*time.Millisecond)
+	for range 3 {
+		seen := c.events()
+		o.eventually("events flow", func() bool { return c.events() > seen+100 })
+		replace()
+	}
+	stop()
+	if repeats := o.reconcile(l, c); repeats != 0 {
+		t.Errorf("%d events came twice", repeats)
+	}
+	o.noAttemptSpent()
 }
 
 // Both relays lose all their sessions, and one does not come back.
@@ -107,39 +251,18 @@ func TestTakeoverAfterARestartCostsNoAttempt(t *testing.T) {
 			other = o.relay(longLease...)
 		}
 		o.reconcile(l, c)
-		o.wantAttempts("stuck", 1)
+		o.noAttemptSpent()
 		late.kill()
 		other.stop()
 	}
 }
 
-// A trigger undoes the first mark, as a fail-over may.
-func TestRelayRepairsItsLostMark(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	c, l := o.consume(), newLedger()
-	o.exec(`create function forget() returns trigger language plpgsql as $$ begin return old; end $$`)
-	o.exec(`create trigger forget before update on ` + o.events + ` for each row when (new.status = 'PUBLISHED' and old.timeline is null)
-		execute function forget()`)
-	relay := o.relay(longLease...).ready()
-	o.insert(l, "forgotten", 20)
-	o.eventually("each comes twice", func() bool { return c.messages() >= 40 })
-	if repeats := o.reconcile(l, c); repeats != 20 {
-		t.Errorf("%d repeats, want 20", repeats)
-	}
-	o.wantAttempts("forgotten", 1)
-	relay.stop()
-	if strings.Contains(relay.log.String(), "died") {
-		t.Error("the log says that a relay has died")
-	}
-}
-
 // A relay's clock can't be set apart from the machine's, but the database's can: to the relay this is the same as if its
-// own were a day off. Any time of the relay's own that found its way into the table would show: leases that end at once or
+// own were a day off. Any time of the relay's own that found its way into the table would show: owners that are replaced at once or
 // never, scheduled events that come a day early or late, a lag of a day.
 //
 //test:slow needs libfaketime
-func TestLeasesAndSchedulesGoByTheDatabasesClock(t *testing.T) {
+func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
 		t.Run(ahead.String(), func(t *testing.T) {
@@ -155,28 +278,20 @@ func TestLeasesAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 			c := o.consume()
 			l := newLedger()
 
-			frozen := o.stuck(l, 50, "--lease=20s", "--confirm-timeout=19s")
-			frozen.signal(syscall.SIGSTOP)
-			leasesEnd := o.localTime("select max(claim_expires_at) from " + o.events)
-			other := o.relay(noScan, "--lease=20s", "--confirm-timeout=19s").ready()
+			owner := o.stuck(l, 50, longLease...)
+			other := o.relay(longLease...).standsBy()
+			owner.signal(syscall.SIGSTOP)
+			other.takesOver(time.Now())
+			o.reconcile(l, c)
 			o.insertDue(l, "scheduled", 1, "now() + interval '1 second'")
 			due := o.localTime("select max(available_at) from " + o.events + " where event_type = 'scheduled'")
 			if duplicates := o.reconcile(l, c); duplicates != 0 {
 				t.Errorf("%d events came twice", duplicates)
 			}
-			taken := 0
-			for id, deliveries := range c.deliveries {
-				d, earliest := deliveries[0], due
-				if d.attempt == 2 {
-					taken++
-					earliest = leasesEnd
+			for _, deliveries := range c.deliveries {
+				if early := due.Sub(deliveries[0].at); deliveries[0].number == l.count() && early > 10*time.Millisecond {
+					t.Errorf("the scheduled event came %s before its time", early)
 				}
-				if early := earliest.Sub(d.at); early > 10*time.Millisecond {
-					t.Errorf("event %s, attempt %d, came %s before its time", id, d.attempt, early)
-				}
-			}
-			if taken != 50 {
-				t.Errorf("%d events were taken over, want 50", taken)
 			}
 			if lag := other.metric("outbox_delivery_lag_seconds_sum"); lag < 0 || lag > (12*time.Hour).Seconds() {
 				t.Errorf("the lags add up to %v s, as if one were measured with two clocks", lag)

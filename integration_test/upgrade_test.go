@@ -54,7 +54,7 @@ func TestUpgradeWithoutAPause(t *testing.T) {
 	}
 	stop()
 	o.reconcile(l, c)
-	o.nobodyPays(false)
+	o.noAttemptSpent()
 
 	o.exec("create or replace view outbox.schema_version as select 99 as version, 98 as oldest_relay")
 	o.allCommandsRefuse("needs a build that knows at least version 98")
