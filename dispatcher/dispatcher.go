@@ -4,7 +4,7 @@
 // goroutine runs the loop (term.go), and only it uses the term's state. The loop sends events (send.go), marks them with their outcomes
 // (mark.go), and claims more (claim.go). It keeps the order of each key (keys.go), holds back event types that are paused or that RabbitMQ
 // rejects (gates.go), and retries events that were locked (skipped.go). Three more goroutines scan, prune and show that the owner is alive
-// (background.go), and one for each batch waits for its confirms.
+// (background.go), and one for each batch sends it and waits for its confirms.
 //
 // If anything unexpected happens, the term ends. The next one begins with empty memory, and claims the unfinished events again.
 package dispatcher

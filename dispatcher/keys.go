@@ -3,8 +3,6 @@ package dispatcher
 import (
 	"math"
 
-	"github.com/google/uuid"
-
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -72,7 +70,7 @@ func (ks *keys) stopAt(k *key, sequence int64) {
 
 // mustWaitForKey reports whether a claimed event has to be held in the table.
 func (t *term) mustWaitForKey(f *flight) bool {
-	waitsInTable := f.Earlier != uuid.Nil && t.inFlight[f.Earlier] == nil
+	waitsInTable := f.Earlier.Valid && t.inFlight[f.Earlier.UUID] == nil
 	return waitsInTable || f.Sequence > f.key.stop || len(f.key.queue) >= maxQueue
 }
 
@@ -135,10 +133,10 @@ func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
 // old snapshot is open. If there are too many such keys, it forgets a random one.
 func (ks *keys) moveStart(f *flight) {
 	start, isKnown := ks.starts[f.OrderingKey]
-	if f.Earlier == uuid.Nil {
+	if !f.Earlier.Valid {
 		start = min(f.Sequence, f.key.stop)
 	}
-	if isKnown || f.Earlier != uuid.Nil || f.WaitedFor == scanner.ForKey {
+	if isKnown || f.Earlier.Valid || f.WaitedFor == scanner.ForKey {
 		ks.starts[f.OrderingKey] = start
 	}
 	for other := range ks.starts {

@@ -111,6 +111,9 @@ func (t *term) mark(ctx context.Context) {
 			if !f.retryAt.IsZero() {
 				t.logRefused(f.ID, "marking", err)
 			}
+			t.load.count(f, -1)
+			f.Takeovers = 0 // it has not killed this relay, and must not keep others from being claimed
+			t.load.count(f, 1)
 			f.retryAt, later = time.Now().Add(maxRetryInterval/2), append(later, f)
 			continue
 		}

@@ -87,7 +87,7 @@ func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 		if verdict != event.Acked {
 			m.PublishFailures.WithLabelValues(verdict.String())
 		}
-		if verdict >= event.Nacked {
+		if verdict > event.Nacked {
 			m.Dead.WithLabelValues(verdict.String())
 		}
 	}

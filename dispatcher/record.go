@@ -1,7 +1,9 @@
 package dispatcher
 
 import (
+	"cmp"
 	"log/slog"
+	"slices"
 	"strconv"
 	"time"
 
@@ -18,32 +20,48 @@ func (t *term) record(marked []*flight, lost int) {
 		m.LeaseLost.Add(float64(lost))
 		t.eventLog.CountEvents(slog.LevelWarn, "lease lost: another relay has taken these events and may have sent them too", "", lost)
 	}
-	lags := map[Reason][]time.Duration{} // of the published events
+	byReason := map[Reason][]*flight{}
 	for _, f := range marked {
-		traceID := ""
-		if !f.outcomeAt.IsZero() {
-			m.EventsClaimed.WithLabelValues(string(f.reason)).Inc()
-			if t.opts.Trace != nil {
-				traceID = t.opts.Trace(event.Attempt{Event: &f.Event, PollReason: f.mark.Wake, Outcome: f.outcome, Status: f.mark.Status, EndedAt: f.outcomeAt})
-			}
-		}
-		if f.mark.Status == event.Published {
-			lag := f.LagAt(f.outcomeAt)
-			lags[f.reason] = append(lags[f.reason], lag)
-			observeLag(m.DeliveryLag.WithLabelValues(string(f.reason)), lag, traceID)
-			t.logIfLate(f)
-		} else if f.mark.Outcome != "" {
-			t.recordFailure(f)
+		if f.mark.Status == event.Published || f.mark.Outcome != "" { // the others only have to wait
+			byReason[f.reason] = append(byReason[f.reason], f)
 		}
 	}
-	for reason, lags := range lags {
-		m.Published.Add(float64(len(lags)))
-		t.stats.AddPublished(string(reason), reason == ReasonNotify, lags)
+	for reason, flights := range byReason {
+		t.recordAttempts(reason, flights)
 	}
 	if len(marked) > 0 {
 		t.opts.Logger.Debug("marked", "events", len(marked))
 	}
 	t.eventLog.Flush()
+}
+
+// recordAttempts records the attempts of events that were claimed for the same reason.
+func (t *term) recordAttempts(reason Reason, flights []*flight) {
+	m := t.opts.Metrics
+	lagMetric := m.DeliveryLag.WithLabelValues(string(reason))
+	var lags []time.Duration // of the published events
+	var late []*flight
+	for _, f := range flights {
+		traceID := ""
+		if t.opts.Trace != nil && f.mark.Outcome != takenOver {
+			traceID = t.opts.Trace(event.Attempt{Event: &f.Event, PollReason: string(reason), Outcome: f.outcome, Status: f.mark.Status, EndedAt: f.outcomeAt})
+		}
+		if f.mark.Status != event.Published {
+			t.recordFailure(f)
+			continue
+		}
+		lags = append(lags, f.LagAt(f.outcomeAt))
+		observeLag(lagMetric, f.LagAt(f.outcomeAt), traceID)
+		if f.delay() >= event.LateThreshold {
+			late = append(late, f)
+		}
+	}
+	m.EventsClaimed.WithLabelValues(string(reason)).Add(float64(len(flights)))
+	m.Published.Add(float64(len(lags)))
+	t.stats.AddPublished(string(reason), reason == ReasonNotify, lags)
+	if late != nil {
+		t.logLate(len(late), slices.MaxFunc(late, func(a, b *flight) int { return cmp.Compare(a.delay(), b.delay()) }))
+	}
 }
 
 // recordFailure counts and logs an attempt that has failed.
@@ -79,17 +97,19 @@ func (t *term) logFailure(level slog.Level, message, cause string, f *flight, mo
 	}, more...)...)
 }
 
-// logIfLate logs a published event that was late. A relay that is notified or polls claims an event as soon as its transaction has
-// committed. So the time before that claim was spent in the transaction, and does not count. Nor does it count for bulk events.
-func (t *term) logIfLate(f *flight) {
-	before, after := f.LagAtClaim, f.outcomeAt.Sub(f.ClaimedAt)
-	delay := before + after
+// delay returns how long a published event has waited for the relay and for RabbitMQ. A relay that is notified or polls claims an event as
+// soon as its transaction has committed. So the time before that claim was spent in the transaction, and does not count. Nor does it count
+// for bulk events.
+func (f *flight) delay() time.Duration {
 	if f.reason == ReasonNotify || f.reason == ReasonPoll || f.reason == ReasonBulk {
-		delay = after
+		return f.outcomeAt.Sub(f.ClaimedAt)
 	}
-	if delay < event.LateThreshold {
-		return
-	}
+	return f.LagAt(f.outcomeAt)
+}
+
+// logLate logs a number of events that were published late, and describes the latest, f.
+func (t *term) logLate(events int, f *flight) {
+	before, after := f.LagAtClaim.Round(time.Millisecond), f.outcomeAt.Sub(f.ClaimedAt).Round(time.Millisecond)
 	cause := string(f.reason)
 	switch {
 	case after > before:
@@ -99,8 +119,7 @@ func (t *term) logIfLate(f *flight) {
 	case f.reason == ReasonBacklog:
 		cause = "behind a backlog; if that is a backfill, insert its events with bulk = true"
 	}
-	before, after = before.Round(time.Millisecond), after.Round(time.Millisecond)
-	t.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, 1,
+	t.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, events,
 		"event_id", f.ID, "event_type", f.Type, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
 		"wake", f.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", f.mark.ClaimID, "cause", cause)
 }

@@ -2,6 +2,7 @@ package dispatcher
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -16,8 +17,8 @@ type batch struct {
 	endedAt  []time.Time     // when each outcome came
 }
 
-// send sends the sendable events and the queues of the sendable keys. A goroutine for each batch waits for the outcomes until confirmCtx
-// is done.
+// send sends the sendable events and the queues of the sendable keys. Each batch has a goroutine, which sends until ctx is done, and
+// waits for the outcomes until confirmCtx is.
 func (t *term) send(ctx, confirmCtx context.Context) {
 	// Events with a key or from a gate are grouped by type, because the events after them should not wait for another type's slow queue.
 	type group struct {
@@ -51,9 +52,12 @@ func (t *term) send(ctx, confirmCtx context.Context) {
 	}
 	t.sendable, t.keys.sendable = nil, nil
 	for _, g := range order {
-		b := &batch{flights: groups[g]}
-		await := t.publish(ctx, b.flights)
-		t.start(b, func() { await(confirmCtx, b) })
+		b, previous, sent := &batch{flights: groups[g]}, t.lastSent, make(chan struct{})
+		t.lastSent = sent
+		t.start(b, func() {
+			<-previous // not needed for any promise, but events without a key then usually arrive in order, too
+			t.publish(ctx, confirmCtx, b, b.flights, func() { close(sent) })
+		})
 	}
 }
 
@@ -62,7 +66,7 @@ func (t *term) sendInOrder(ctx, confirmCtx context.Context, flights []*flight) {
 	b := &batch{flights: flights}
 	t.start(b, func() {
 		for i, f := range flights {
-			t.publish(ctx, flights[i:i+1])(confirmCtx, b)
+			t.publish(ctx, confirmCtx, b, flights[i:i+1], func() {})
 			if status := t.opts.Policy.status(&f.Event, b.outcomes[i]); t.opts.Policy.holdsKey(status) {
 				return
 			}
@@ -70,17 +74,17 @@ func (t *term) sendInOrder(ctx, confirmCtx context.Context, flights []*flight) {
 	})
 }
 
-// start calls await on a goroutine, and then passes b to the loop. Before a term ends, it receives all batches.
-func (t *term) start(b *batch, await func()) {
+// start calls send on a goroutine, and then passes b to the loop. Before a term ends, it receives all batches.
+func (t *term) start(b *batch, send func()) {
 	t.batches++
 	go func() {
-		await()
+		send()
 		t.outcomes <- b
 	}()
 }
 
-// publish sends events, and returns a function that waits for their outcomes and adds them to a batch.
-func (d *Dispatcher) publish(ctx context.Context, flights []*flight) func(context.Context, *batch) {
+// publish sends events of a batch, calls onSent, waits for the outcomes, and adds them to the batch.
+func (d *Dispatcher) publish(ctx, confirmCtx context.Context, b *batch, flights []*flight, onSent func()) {
 	events := make([]event.Event, len(flights))
 	for i, f := range flights {
 		events[i] = f.Event
@@ -89,15 +93,11 @@ func (d *Dispatcher) publish(ctx context.Context, flights []*flight) func(contex
 	sentAt := time.Now()
 	await := d.broker.Publish(ctx, events)
 	failpoint.Here("sent", events...)
-	return func(ctx context.Context, b *batch) {
-		b.outcomes = append(b.outcomes, await(ctx)...)
-		now := time.Now()
-		for range events {
-			b.endedAt = append(b.endedAt, now)
-		}
-		failpoint.Here("confirmed", events...)
-		d.opts.Metrics.ConfirmSeconds.Observe(now.Sub(sentAt).Seconds())
-	}
+	onSent()
+	b.outcomes = append(b.outcomes, await(confirmCtx)...)
+	b.endedAt = append(b.endedAt, slices.Repeat([]time.Time{time.Now()}, len(events))...)
+	failpoint.Here("confirmed", events...)
+	d.opts.Metrics.ConfirmSeconds.Observe(time.Since(sentAt).Seconds())
 }
 
 // handleOutcomes decides what becomes of the events of a batch, and lets their keys go on.

@@ -23,8 +23,9 @@ type term struct {
 	// An event is in flight from its claim until it is marked.
 	inFlight map[uuid.UUID]*flight
 	load     load
-	sendable []*flight // events that the loop sends next
-	batches  int       // number of batches whose outcomes have not come
+	sendable []*flight     // events that the loop sends next
+	batches  int           // number of batches whose outcomes have not come
+	lastSent chan struct{} // closed when the last batch is sent
 	outcomes chan *batch
 	decided  []*flight // events that the loop marks next
 	markAt   time.Time // when it has to; zero if there are none
@@ -48,11 +49,13 @@ type term struct {
 // flight. unmarked is the number of those for which graceCtx has ended first.
 func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, reason Reason) (unmarked int, err error) {
 	t := &term{
-		Dispatcher: d, id: id, inFlight: map[uuid.UUID]*flight{}, outcomes: make(chan *batch), claimSize: min(firstClaimSize, d.opts.BatchSize),
-		keys: newKeys(), gates: gates{byID: map[gateID]*gate{}}, skipped: skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
+		Dispatcher: d, id: id, inFlight: map[uuid.UUID]*flight{}, outcomes: make(chan *batch), lastSent: make(chan struct{}),
+		claimSize: min(firstClaimSize, d.opts.BatchSize),
+		keys:      newKeys(), gates: gates{byID: map[gateID]*gate{}}, skipped: skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
 		wakeUp: wakeUp{reason: reason}, heartbeat: time.NewTimer(heartbeatInterval),
 		scans: make(chan scanner.Visit, 1), findings: make(chan finding),
 	}
+	close(t.lastSent)
 	d.opts.CheckSetup()
 
 	// Each context outlasts the one before it: first the relay stops sending, then waiting for confirms, then marking.

@@ -64,7 +64,7 @@ type Claimed struct {
 	event.Event
 	WaitedFor WaitsFor
 	HoldsKey  bool          // whether later events of its ordering key wait for it in the table
-	Earlier   uuid.UUID     // the last earlier event of its ordering key that holds the key in the table; zero if there is none
+	Earlier   uuid.NullUUID // the last earlier event of its ordering key that holds the key in the table
 	DueIn     time.Duration // positive if its time has not come
 	Bulk      bool
 	Takeovers int

@@ -110,7 +110,7 @@ func TestSearchesForParkedEvents(t *testing.T) {
 	}
 	first := o.mustClaim(KeySearch{[]string{"a", "b"}, []int64{0, 0}, 10}, 1, 2).Events
 	then := o.mustClaim(GateSearch{{ForResume, "paused", 0, 10}, {ForDestination, "x", 8, 2}, {ForResume, "x", 0, 10}}, 3, 8, 9).Events
-	got := []uuid.UUID{first[0].Earlier, first[1].Earlier, then[0].Earlier, then[1].Earlier}
+	got := []uuid.UUID{first[0].Earlier.UUID, first[1].Earlier.UUID, then[0].Earlier.UUID, then[1].Earlier.UUID}
 	if want := []uuid.UUID{{}, first[0].ID, first[1].ID, {}}; !slices.Equal(got, want) {
 		t.Errorf("the earlier events are %v, want %v", got, want)
 	}

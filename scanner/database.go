@@ -10,11 +10,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
 )
 
 // Database is the connection pool that the Scanners of one database share. Any goroutine may call its methods.
 type Database struct {
-	pool *pgxpool.Pool
+	pool      *pgxpool.Pool
+	slowConns *semaphore.Weighted // counts the connections that scans use
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
 	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
@@ -30,7 +32,7 @@ const cachedStatements = 4096
 // OpenDatabase returns a Database, which connects when it is first used. behindPooler says that a pooler in transaction mode is between relay
 // and server; pgbouncer is also detected automatically. Call Close to close the Database.
 func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, behindPooler bool) (d *Database, err error) {
-	d = &Database{}
+	d = &Database{slowConns: semaphore.NewWeighted(MinConns / 2)}
 	d.behindPooler.Store(behindPooler)
 	poolConfig = poolConfig.Copy()
 	poolConfig.MaxConns = poolSize(poolConfig, runtime.NumCPU())

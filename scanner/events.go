@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -46,7 +47,7 @@ func (s *Scanner) readEvents(rows pgx.Rows) (events []Claimed, err error) {
 		if err := rows.Scan(targets...); err != nil {
 			return nil, err
 		}
-		e.Earlier, e.DueIn = earlier.Bytes, event.ToDuration(dueIn)
+		e.Earlier, e.DueIn = uuid.NullUUID{UUID: earlier.Bytes, Valid: earlier.Valid}, event.ToDuration(dueIn)
 		if createdAt.InfinityModifier == pgtype.Finite {
 			e.CreatedAt, e.LagAtClaim = createdAt.Time, event.ToDuration(age)
 		}

@@ -16,6 +16,8 @@ import (
 const (
 	// statementTimeout is the default timeout of a statement. If it takes longer, its connection is probably dead.
 	statementTimeout = 15 * time.Second
+	// slowTimeout is the timeout of a scan, which reads all index entries that an old snapshot keeps from being removed.
+	slowTimeout = 5 * time.Minute
 	// maxLockedPause is the longest time between two attempts of a statement while its table is locked.
 	maxLockedPause = 500 * time.Millisecond
 )
@@ -31,8 +33,25 @@ type queryFunc = func(ctx context.Context, text string, args namedArgs, read fun
 func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
+	return retryWhileLocked(ctx, func() error { return s.queryOnce(ctx, text, args, read) })
+}
+
+// querySlowly is like query for a statement that may take minutes. Such statements together get only half of the connections.
+func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
+	defer cancel()
+	return retryWhileLocked(ctx, func() error {
+		if err := s.db.slowConns.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer s.db.slowConns.Release(1)
+		return s.queryOnce(ctx, text, args, read)
+	})
+}
+
+func retryWhileLocked(ctx context.Context, query func() error) error {
 	for pause := lockTimeout; ; pause = min(2*pause, maxLockedPause) {
-		err := s.queryOnce(ctx, text, args, read)
+		err := query()
 		if isRetryCutShort := err != nil && ctx.Err() != nil && pause > lockTimeout; !isLockTimeout(err) && !isRetryCutShort {
 			return err
 		}

@@ -3,17 +3,12 @@ package scanner
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
-const (
-	// scanTimeout is long, because a scan reads all index entries that an old snapshot keeps from being removed.
-	scanTimeout = 5 * time.Minute
-	// maxParked is the maximum number of results of FindParked.
-	maxParked = 1000
-)
+// maxParked is the maximum number of results of FindParked.
+const maxParked = 1000
 
 // Findings is the result of a scan. Pass it to [Frontier.Include].
 type Findings struct {
@@ -26,10 +21,8 @@ type Findings struct {
 
 // Scan searches all indexes from their start, and claims nothing. It returns ErrTermOver if v.Term is over.
 func (s *Scanner) Scan(ctx context.Context, v *Visit) (*Findings, error) {
-	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
-	defer cancel()
 	var found Findings
-	err := s.query(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
+	err := s.querySlowly(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
 		return found.poll.read(rows, columns{"parked": &found.Parked})
 	})
 	if err == nil && !found.poll.isOwner {
@@ -51,9 +44,7 @@ type Parked struct {
 // FindParked returns the groups of events that wait for cause, from the first name above after on. If more is true, call it again with the
 // last name.
 func (s *Scanner) FindParked(ctx context.Context, cause WaitsFor, after string) (groups []Parked, more bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
-	defer cancel()
-	groups, err = queryAll(ctx, s.query, pgx.RowToStructByName[Parked], s.statements.FindParked,
+	groups, err = queryAll(ctx, s.querySlowly, pgx.RowToStructByName[Parked], s.statements.FindParked,
 		namedArgs{"cause": string(cause), "after": after, "max_groups": maxParked, "continue_after_dead": s.opts.ContinueAfterDead})
 	if err != nil {
 		return nil, false, fmt.Errorf("looking for events that wait for a %s: %w", cause, err)

@@ -45,7 +45,7 @@ create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
 -- can have more bytes. The table does not check this, because six more domains would make a small transaction a tenth slower. The relay
 -- checks it, and makes such an event DEAD. The same holds for wrong properties, and for an event with both payload and payload_bytes.
 --
--- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "States"):
+-- The column waits_for says where an event waits, and so in which index relays find it (docs/design.md, "An event's way"):
 --   relay         it is new, and the next claim takes it
 --   time          until available_at: it is retried or redelivered
 --   schedule      until available_at: the producer has scheduled it

@@ -11,7 +11,7 @@ with ended as materialized (
   -- The events that fit are the first in the order of their sequence numbers. So none of them overtakes a new event that is left behind.
   -- An event that may have killed its relays counts as so large that it is claimed alone.
   select *, row_number() over earlier <= @max_events::int and (select '' <> all (pauses) from paused) and (row_number() over earlier = 1
-            or sum(case when takeovers >= @alone_after::int then @max_bytes::bigint + 1 else bytes end) over earlier <= @max_bytes) as fits
+            or sum(case when takeovers >= @alone_after::int then @max_bytes::int + 1 else least(bytes, 2147483647)::int end) over earlier <= @max_bytes) as fits
   from ({{template "search.sql" .}}) e
   window earlier as (order by sequence rows unbounded preceding)
 ), locked as materialized (
@@ -19,7 +19,7 @@ with ended as materialized (
   where case when fits and not @list_only then {{template "lock_term.sql" .}} end
   for update of e skip locked
 ), claimed as (
-  -- None of these columns is in an index, so that the update can be HOT. The first half of a term names the relay.
+  -- None of these columns is in an index, so that the update can be HOT. The upper 32 bits of a term name the relay.
   update only {{.schema}}.events e
   set status = 'PUBLISHING', claim_id = @claim_id::uuid, term = @term::bigint, claimed_at = now(), claim_expires_at = now() + @lease::interval,
       attempts = attempts + (status <> 'PUBLISHING')::int,
