@@ -65,7 +65,8 @@ begin
     outbox.begin_attempt, outbox.end_attempt, outbox.record_ordered, outbox.prefetch_after_crash to outbox_consumer;
 
   -- Optional. With pg_read_all_stats, the metric outbox_oldest_transaction_age_seconds includes the transactions of other roles, and `status`
-  -- shows since when relays are connected. Since PostgreSQL 16, only a superuser or a role with ADMIN OPTION can grant it.
+  -- shows since when relays are connected. These roles can then also read the statements of all sessions.
+  -- Since PostgreSQL 16, only a superuser or a role with ADMIN OPTION can grant it.
   begin
     grant pg_read_all_stats to outbox_relay, outbox_operator;
   exception when insufficient_privilege then
