@@ -12,10 +12,10 @@ import (
 // idle measures the statements and the CPU time of a relay that has no events to publish. It counts the statements in PostgreSQL's log,
 // which contains the application_name of each session, so that only the relay's statements count.
 func idle(ctx context.Context, b *bench) error {
-	if err := b.measureIdle(ctx, "idle", 3*12+4); err != nil { // three for each scan, and the listener's heartbeat
+	if err := b.measureIdle(ctx, "idle", 12+6+4); err != nil { // the scans, the checks of the schema's version, and the listener's pings
 		return err
 	}
-	return b.measureIdle(ctx, "idle with --wake=none --scan-interval=30s", 3*2, "--wake=none", "--scan-interval=30s")
+	return b.measureIdle(ctx, "idle with --wake=none --scan-interval=30s", 2+6, "--wake=none", "--scan-interval=30s")
 }
 
 // measureIdle measures a relay with the given flags. maxStatements is the goal for a minute.
