@@ -29,7 +29,7 @@ func TestRefusedEventHarmsNoOtherAndIsNamed(t *testing.T) {
 		t.Error(line)
 	}
 	relay.ready()
-	o.endLeases()
+	o.exec("update " + o.events + " set claim_expires_at = clock_timestamp() where status = 'PUBLISHING'")
 	o.eventually("it is claimed again", func() bool {
 		return o.count("select count(*) from "+o.events+" where id = $1 and claim_expires_at > now()", id) == 1
 	})
