@@ -92,15 +92,16 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 		}
 		t.requestScan()
 		claimed := false
-		if received(t.broker.Ready()) {
+		switch {
+		case received(t.broker.Ready()):
 			t.brokerLostAt = time.Time{}
 			var err error
 			if claimed, err = t.claim(confirmCtx); err != nil {
 				return err
 			}
-		} else if t.brokerLostAt.IsZero() {
+		case t.brokerLostAt.IsZero():
 			t.brokerLostAt = t.now
-		} else if t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout {
+		case t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout:
 			return errNoBroker
 		}
 		if claimed { // go on at once, but do not ignore scans and operators during a backlog
