@@ -50,8 +50,8 @@ type wakeUp struct {
 	isScanning      bool
 	isScanRequested bool
 
-	unnotified int       // number of events that a scan has found, and whose notification may still come
-	missedAt   time.Time // when they count as missed
+	unnotified int       // number of events that were found without a notification, which may still come
+	missedAt   time.Time // when they count as missed; zero if a notification has come since
 }
 
 // wake makes the loop claim as soon as it can.
@@ -66,7 +66,7 @@ func (t *term) wake(reason Reason) {
 func (t *term) handleNotification() {
 	t.wake(ReasonNotify)
 	t.wakeUp.busyUntil = time.Now().Add(busyTime)
-	t.wakeUp.unnotified = 0 // notifications are late, but not lost
+	t.wakeUp.unnotified, t.wakeUp.missedAt = 0, time.Time{} // notifications are late, but not lost
 }
 
 // handleRequest handles the notification of an operator, who may have freed held events, or of a standby, which wants a sign of life.
@@ -83,9 +83,9 @@ func (t *term) reasonForNew() Reason {
 	switch {
 	case t.wakeUp.reason != "":
 		return t.wakeUp.reason
-	case listens:
+	case listens && t.wakeUp.missedAt.IsZero():
 		return ReasonNotify
-	case t.listener == noListener{}:
+	case listens, t.listener == noListener{}:
 		return ReasonScan
 	}
 	return ReasonPoll
@@ -112,7 +112,7 @@ func (t *term) promise(validFor time.Duration) {
 func (t *term) planNextPoll(claim *scanner.Claim, newEvents int, lookAhead time.Duration) {
 	w := &t.wakeUp
 	_, listens := t.listener.RoundTrip()
-	if listens && w.reason == ReasonScan && newEvents > 0 {
+	if listens && (w.reason == ReasonScan || w.reason == "") && newEvents > 0 { // a busy loop finds events without a scan, too
 		if w.unnotified == 0 {
 			w.missedAt = t.now.Add(notificationGrace)
 		}
