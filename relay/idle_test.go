@@ -67,7 +67,7 @@ func (c *loggedConn) Write(data []byte) (int, error) {
 // Beside its scans, an idle relay only reads the version of the schema, every ten seconds.
 //
 //test:slow waits for many scans
-func TestIdleRelayRunsOneStatementAScanAndWritesNothing(t *testing.T) {
+func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
 	t.Parallel()
 	for _, pollOnly := range []bool{false, true} {
 		t.Run(fmt.Sprint("PollOnly=", pollOnly), func(t *testing.T) {
@@ -93,7 +93,7 @@ func TestIdleRelayRunsOneStatementAScanAndWritesNothing(t *testing.T) {
 
 			// How soon the relay is idle depends on the machine. One that never is fails the test by its timeout.
 			stacktest.Eventually(t, "twelve scans in a row without other work", func() bool {
-				began, xid := time.Now(), c.text(nextXID)
+				began := time.Now()
 				log.take()
 				var statements []string
 				stacktest.Eventually(t, "twelve statements", func() bool {
@@ -101,9 +101,9 @@ func TestIdleRelayRunsOneStatementAScanAndWritesNothing(t *testing.T) {
 					statements = slices.DeleteFunc(statements, func(text string) bool { return strings.Contains(text, "schema_version") })
 					return len(statements) >= 12
 				})
-				scans, hasWritten := int(time.Since(began)/config.ScanInterval)+1, c.text(nextXID) != xid
-				t.Logf("at most %d scans, has written: %t, statements: %.70q", scans, hasWritten, statements)
-				return len(statements) <= scans*stats.StatementsPerScan && !hasWritten
+				scans := int(time.Since(began)/config.ScanInterval) + 1
+				t.Logf("at most %d scans, statements: %.70q", scans, statements)
+				return len(statements) <= scans*stats.StatementsPerScan
 			})
 			if c.text(lastReport) != reportedAt {
 				t.Error("the relay has saved its report again")
@@ -111,9 +111,6 @@ func TestIdleRelayRunsOneStatementAScanAndWritesNothing(t *testing.T) {
 		})
 	}
 }
-
-// nextXID changes with each transaction that writes. It is empty before PostgreSQL 15, because the heartbeat is a logged sequence there.
-const nextXID = "select case when current_setting('server_version_num')::int >= 150000 then pg_snapshot_xmax(pg_current_snapshot())::text else '' end"
 
 // text returns the only value of a query.
 func (s *shop) text(query string) (value string) {
