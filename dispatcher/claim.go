@@ -167,7 +167,7 @@ func (t *term) admit(f *flight) {
 	switch {
 	case f.Takeovers >= t.maxTakeovers():
 		t.giveUp(f)
-	case f.DueIn > 0: // the trigger that schedules events was disabled
+	case f.DueIn > 0: // not due yet; a claim finds such an event if it was inserted while triggers were disabled
 		t.letWait(f, scanner.ForSchedule, "")
 		f.mark.HoldsKey = f.key != nil && f.DueIn <= sql.ClockTolerance
 	case f.key != nil && t.mustWaitForKey(f):

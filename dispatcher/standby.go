@@ -19,8 +19,8 @@ const (
 // standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first.
 //
 // With each sign of life the owner promises when the next will come: soon while it is busy, otherwise after its next scan. It is replaced
-// if it breaks that promise. It also owes a sign of life after each notification, and if isStart is true. Only a sign that comes after the
-// next look counts, because an earlier one may be older than the notification.
+// if it breaks that promise. It also owes a sign of life after each notification, and if isStart is true. Only a heartbeat that changes after
+// the standby has next read it counts, because the value that it reads first may be older than the notification.
 func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) bool {
 	var last scanner.Owner
 	var owedSince time.Time // zero if the owner owes nothing but its promise
