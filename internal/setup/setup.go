@@ -42,13 +42,13 @@ type setupRow struct {
 	ConnectionLimit *int    // maximum number of connections of the role, or of the database if that is lower; nil if there is no limit
 
 	// The following fields describe the database, and are the same in all rows.
-	TableExists       bool  // whether the events table exists
-	Partitioned       *bool // whether this table is partitioned, or divided into chunks by TimescaleDB
+	TableExists       bool // whether the events table exists
+	Partitioned       bool // whether this table is partitioned, or divided into chunks by TimescaleDB
 	ReadOnly          bool
-	SequenceCache     *int64 // number of sequence numbers that a session takes at a time
-	GetsXIDFirst      bool   // whether a default gives an inserting transaction its id before its sequence number
-	TriggerEnabled    *bool  // whether the trigger events_notify fires; nil if it is missing
-	TriggerDefinition *string
+	SequenceCache     *int64  // number of sequence numbers that a session takes at a time
+	GetsXIDFirst      bool    // whether a default gives an inserting transaction its id before its sequence number
+	TriggerEnabled    bool    // whether the trigger events_notify fires
+	TriggerDefinition string  // empty if it is missing, or has just been dropped
 	HasCounter        bool    // whether the sequence commits exists, which the trigger needs
 	TriggerOffFor     *string // roles and databases with a setting that keeps the trigger from firing; nil if there are none
 	QueueUsage        float64 // how full the notification queue is, from 0 to 1
@@ -106,7 +106,7 @@ func (s *setupRow) checkTable(schema string) Finding {
 	case !s.TableExists:
 		f.fail("there is no table "+qualified(schema, "events"),
 			"if it was renamed, rename it back; if it was dropped, restore it from a backup, or move to another schema (docs/setup.md)")
-	case *s.Partitioned:
+	case s.Partitioned:
 		f.fail("its events are in partitions, which relays can't use, because they find events by their physical position in one table",
 			"move the events to an ordinary table (docs/migrating.md); relays delete old events by themselves (--retention)")
 	case s.ReadOnly:
@@ -137,13 +137,13 @@ func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	f := Finding{Check: TriggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
 	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "notify_relays()"} // of s.TriggerDefinition
 	switch {
-	case s.TriggerEnabled == nil:
+	case s.TriggerDefinition == "":
 		f.Text, f.Remedy = "trigger "+name+" is missing", RestoreRemedy
-	case !*s.TriggerEnabled:
+	case !s.TriggerEnabled:
 		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("unless services use two-phase commit: alter table %s enable trigger %s",
 			qualified(schema, "events"), name)
-	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(*s.TriggerDefinition, part) }):
-		f.Text, f.Remedy = "trigger "+name+" was altered: "+*s.TriggerDefinition, RestoreRemedy
+	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(s.TriggerDefinition, part) }):
+		f.Text, f.Remedy = "trigger "+name+" was altered: "+s.TriggerDefinition, RestoreRemedy
 	case !s.HasCounter:
 		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", RestoreRemedy
 	case s.TriggerOffFor != nil && relaysListen:

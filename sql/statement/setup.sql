@@ -32,16 +32,16 @@ select r.rolname::text as role,
        (select name from secured where role = r.oid and filtered and not hidden) as filtered_table,
        (select min(most) from (values (rolconnlimit), (datconnlimit)) as limits (most) where most >= 0 and not rolsuper) as connection_limit,
        events is not null as table_exists,
-       (select relkind = 'p' or exists (select from pg_inherits i join pg_class c on c.oid = inhrelid join pg_namespace n on n.oid = c.relnamespace
-                                        where inhparent = events and nspname like '\_timescaledb\_%')
-        from pg_class where oid = events) as partitioned,
+       exists (select from pg_class where oid = events and relkind = 'p')
+         or exists (select from pg_inherits i join pg_class c on c.oid = inhrelid join pg_namespace n on n.oid = c.relnamespace
+                    where inhparent = events and nspname like '\_timescaledb\_%') as partitioned,
        pg_is_in_recovery() or current_setting('transaction_read_only')::boolean as read_only,
        (select seqcache from pg_sequence where seqrelid = sequence) as sequence_cache,
        exists (select from pg_attrdef d join pg_attribute a on attrelid = adrelid and attnum = adnum
                where adrelid = events and attname = 'redeliveries' and pg_get_expr(adbin, adrelid) like '%pg_current_xact_id%') as gets_xid_first,
-       (select tgenabled in ('O', 'A') from pg_trigger where tgrelid = events and tgname = 'events_notify') as trigger_enabled,
-       (select replace(pg_get_triggerdef(t.oid), '"', '') -- without the quotes that quote_all_identifiers adds
-        from pg_trigger t where tgrelid = events and tgname = 'events_notify') as trigger_definition,
+       exists (select from pg_trigger where tgrelid = events and tgname = 'events_notify' and tgenabled in ('O', 'A')) as trigger_enabled,
+       coalesce((select replace(pg_get_triggerdef(t.oid), '"', '') -- without the quotes that quote_all_identifiers adds
+                 from pg_trigger t where tgrelid = events and tgname = 'events_notify'), '') as trigger_definition,
        exists (select from pg_class where relnamespace = schema and relname = 'commits') as has_counter,
        (select string_agg(coalesce('role ' || (select rolname from pg_roles where oid = nullif(setrole, 0)), 'this database') || ' has ' || setting, ', ')
         from pg_db_role_setting, unnest(setconfig) setting
