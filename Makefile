@@ -1,7 +1,7 @@
 # The commands for development. Each works in a clean checkout. `make help` lists them.
 
 VERSION  := $(shell scripts/version)
-LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/command.version=$(VERSION)
+LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/operations/command.version=$(VERSION)
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help

@@ -21,8 +21,8 @@ var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 
 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
-	".", "listener", "scanner", "publisher", "dispatcher", "internal/command", "internal/config", "internal/api", "internal/admin",
-	"event", "relay", "internal/tracing", "internal/web",
+	".", "listener", "scanner", "publisher", "dispatcher", "internal/operations/command", "internal/config", "internal/operations/api", "internal/operations/admin",
+	"event", "relay", "internal/tracing", "internal/operations/web",
 }
 
 // docs/logs.md has to list every message that these packages log, and no others.

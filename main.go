@@ -1,5 +1,5 @@
 // Outbox-relay publishes the events of a PostgreSQL outbox table to RabbitMQ. This package parses the command line, handles signals and
-// sets the exit code; internal/command contains the commands.
+// sets the exit code; internal/operations/command contains the commands.
 package main
 
 import (
@@ -17,9 +17,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/outbox-relay/outbox-relay/internal/command"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/operations/command"
 )
 
 // The exit codes of the program.

@@ -36,7 +36,7 @@ func TestLibrariesRequireOnlyWhatTheyImport(t *testing.T) {
 // A service that runs the relay itself does not get the code of the commands.
 func TestRelayImportsNoCommands(t *testing.T) {
 	imported := strings.Fields(runGo(t, "relay", "list", "-deps", "."))
-	for _, name := range []string{"internal/admin", "internal/doctor"} {
+	for _, name := range []string{"internal/operations/admin", "internal/operations/doctor"} {
 		if slices.Contains(imported, modulePath+"/"+name) {
 			t.Errorf("package relay imports %s", name)
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/outbox-relay/outbox-relay/internal/command"
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/operations/command"
 )
 
 // TestExampleConfig removes the "#" before each setting of the example config, and expects that the relay accepts the file, and that the

@@ -9,7 +9,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/outbox-relay/outbox-relay/internal/command"
+	"github.com/outbox-relay/outbox-relay/internal/operations/command"
 )
 
 const manHeader = `.TH OUTBOX\-RELAY 1

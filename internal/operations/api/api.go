@@ -1,0 +1,164 @@
+// Package api implements the HTTP API for operators, which lists, shows, redelivers and discards events. This package checks the access and
+// converts requests and responses from and to JSON. Package admin reads and changes the events.
+//
+// There are two tokens: operators may read and change events with theirs, and viewers may only read. If no token for operators is set,
+// events can't be changed. If no token is set at all, events can be read only on a loopback address.
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+// Options are the options of New.
+type Options struct {
+	DB            sql.Database // must be a connection pool, because several requests use it at the same time
+	Schema        string
+	OperatorToken string // for reading and changing events; if empty, nobody can change events
+	ViewerToken   string // only for reading events; if both tokens are empty, reading requires Loopback
+	Loopback      bool   // whether the server listens on a loopback address
+	// ReadTimeout is the timeout of requests that only read. Requests that change events have no timeout, because a redelivery with a maximum
+	// rate can take hours. They end when the client disconnects.
+	ReadTimeout time.Duration
+	Logger      *slog.Logger
+
+	Outboxes *admin.Directory // replaces DB and Schema if the relay has many outboxes; otherwise nil
+}
+
+type server struct {
+	opts   Options
+	outbox *admin.Outbox
+	name   string // of the outbox, if it is one of many
+}
+
+// maxBodySize is the maximum size of a request's body in bytes. There is room for more than ten thousand ids.
+const maxBodySize = 1 << 20
+
+// New returns the handler for all paths below /api/.
+func New(opts Options) (http.Handler, error) {
+	s := &server{opts: opts}
+	if opts.Outboxes == nil {
+		var err error
+		if s.outbox, err = admin.New(opts.DB, opts.Schema); err != nil {
+			return nil, err
+		}
+	}
+	return s.requireAccess(http.HandlerFunc(s.serve)), nil
+}
+
+// routes returns the handler of the endpoints for s.outbox.
+func (s *server) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /api/status", s.readHandler(s.status))
+	mux.Handle("GET /api/events", s.readHandler(s.list))
+	mux.Handle("GET /api/held", s.readHandler(s.listHeld))
+	mux.Handle("GET /api/events/{id}", s.readHandler(s.show))
+	mux.Handle("POST /api/redeliver", s.changeHandler(s.redeliver))
+	mux.Handle("POST /api/discard", s.changeHandler(s.discard))
+	mux.Handle("POST /api/pause", s.changeHandler(s.pauseEndpoint("pause", s.outbox.Pause)))
+	mux.Handle("POST /api/resume", s.changeHandler(s.pauseEndpoint("resume", s.outbox.Resume)))
+	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
+		writeError(w, &httpError{http.StatusNotFound, "unknown path or method; there is GET /api/status, /api/events, /api/events/ID and /api/held, " +
+			"and POST /api/redeliver, /api/discard, /api/pause and /api/resume"})
+	})
+	return mux
+}
+
+// httpError is an error with its HTTP status code.
+type httpError struct {
+	code int
+	text string
+}
+
+func (e *httpError) Error() string { return e.text }
+
+func badRequest(text string) error { return &httpError{http.StatusBadRequest, text} }
+
+// endpoint handles a request, and returns the response, which is then converted to JSON.
+type endpoint func(r *http.Request) (any, error)
+
+// readHandler returns the HTTP handler for an endpoint that only reads events.
+func (s *server) readHandler(f endpoint) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), s.opts.ReadTimeout)
+		defer cancel()
+		serveJSON(w, r.WithContext(ctx), f)
+	})
+}
+
+// changeHandler returns the HTTP handler for an endpoint that changes events.
+func (s *server) changeHandler(f endpoint) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := s.checkChangeAllowed(r); err != nil {
+			writeError(w, err)
+			return
+		}
+		r.Body = http.MaxBytesReader(w, r.Body, maxBodySize)
+		serveJSON(w, r, f)
+	})
+}
+
+func serveJSON(w http.ResponseWriter, r *http.Request, f endpoint) {
+	value, err := f(r)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, value)
+}
+
+// writeError sends err as JSON. If err has none of the types below, it comes from the database, and the status code is 503 (Service
+// Unavailable).
+func writeError(w http.ResponseWriter, err error) {
+	code := http.StatusServiceUnavailable
+	var httpErr *httpError
+	var notFoundErr *admin.NotFoundError
+	var paramErr *admin.ParamError
+	switch {
+	case errors.As(err, &httpErr):
+		code = httpErr.code
+	case errors.As(err, &notFoundErr):
+		code = http.StatusNotFound
+	case errors.As(err, &paramErr), errors.Is(err, admin.ErrCursor):
+		code = http.StatusBadRequest
+	}
+	writeJSON(w, code, map[string]string{"error": err.Error()})
+}
+
+func writeJSON(w http.ResponseWriter, code int, value any) {
+	body, err := json.Marshal(value)
+	if err != nil {
+		code, body = http.StatusInternalServerError, []byte(`{"error": "the answer can't be converted to JSON"}`)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(code)
+	_, _ = w.Write(append(body, '\n'))
+}
+
+func (s *server) status(r *http.Request) (any, error) {
+	return admin.ReadStatus(r.Context(), s.opts.DB, s.opts.Schema)
+}
+
+func (s *server) show(r *http.Request) (any, error) {
+	id, err := uuid.Parse(r.PathValue("id"))
+	if err != nil {
+		return nil, badRequest("the event's id must be a UUID")
+	}
+	d, err := s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
+	if err != nil {
+		return nil, err
+	}
+	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, s.name)
+	return d, nil
+}

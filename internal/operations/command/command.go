@@ -1,0 +1,149 @@
+// Package command implements the commands of outbox-relay, with one type for each command. The fields of a type define its flags, which
+// kong (github.com/alecthomas/kong) parses; its Run method does the work. The package parses no settings and handles no signals itself:
+// package config and main do.
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+
+	"github.com/alecthomas/kong"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/sql"
+)
+
+// CLI is the command line of outbox-relay.
+type CLI struct {
+	Run     RunCommand     `cmd:"" help:"Relay events from the outbox to RabbitMQ until stopped."`
+	Migrate MigrateCommand `cmd:"" help:"Create the outbox schema in the database, or upgrade it."`
+	Status  StatusCommand  `cmd:"" help:"Show the number of events in each status, and the connected relays."`
+	List    ListCommand    `cmd:"" help:"List events, for example those that are waiting, FAILED or DEAD."`
+	Show    ShowCommand    `cmd:"" help:"Show everything about one event: its data, its failed attempts, and what will happen next."`
+
+	Redeliver RedeliverCommand `cmd:"" help:"Send events again, with the same ids; or send those at once that wait for their destination."`
+	Discard   DiscardCommand   `cmd:"" help:"Give up events, so that they are never sent."`
+	Pause     PauseCommand     `cmd:"" help:"Stop sending the events of one type, or all events, until resume."`
+	Resume    ResumeCommand    `cmd:"" help:"End a pause."`
+	Prune     PruneCommand     `cmd:"" help:"Delete old PUBLISHED and DISCARDED events now; the relay also does this by itself."`
+
+	Doctor DoctorCommand `cmd:"" help:"Find problems that stop or delay events, and say how to fix them."`
+
+	Enqueue EnqueueCommand `cmd:"" help:"Add one event to the outbox, and print its id."`
+	Version VersionCommand `cmd:"" help:"Print the version."`
+
+	Completion CompletionCommand `cmd:"" help:"Print a completion script for bash, zsh or fish."`
+}
+
+// Env is the environment that main passes to a command.
+type Env struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	LookupEnv      func(string) (string, bool)
+	Log            *slog.Logger   // discards all lines if the command has no log settings
+	LogLevels      *config.Levels // can change the levels of Log; nil if the command has no log settings
+
+	// The relay reads its settings again when it receives SIGHUP. These fields are nil for all commands except run.
+	Hangups        <-chan os.Signal                 // receives each SIGHUP
+	ReloadSettings func() (*config.Settings, error) // reads the config file again, and returns the new settings
+}
+
+// Output selects the output format of a command.
+type Output struct {
+	Output string `name:"output" default:"text" placeholder:"FORMAT" help:"Output format: text for people, json for scripts."`
+}
+
+// AfterApply checks the output format. Kong calls it after parsing.
+func (o *Output) AfterApply(l *config.Loader) error {
+	l.CheckOneOf("output", o.Output, "text", "json")
+	return nil
+}
+
+// isJSON reports whether the output format is JSON.
+func (o *Output) isJSON() bool { return o.Output == "json" }
+
+// singleConnConfig converts the configuration of a pool to that of a single connection. The connection does not prepare statements, so that
+// it also works through a pooler in transaction mode. If err is not nil, it is returned unchanged. So the two results of a function such as
+// [config.Database.PoolConfig] can be passed on without a check.
+func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, error) {
+	if err != nil {
+		return nil, err
+	}
+	c := poolConfig.ConnConfig
+	if c.ConnectTimeout == 0 {
+		c.ConnectTimeout = connection.Timeout
+	}
+	c.DefaultQueryExecMode = pgx.QueryExecModeExec
+	return c, nil
+}
+
+// errManyOutboxes is the error of a command that works on one outbox, if the user has not chosen one.
+var errManyOutboxes = &UsageError{"the settings describe many outboxes: choose one with --outbox NAME (outbox-relay status lists them)"}
+
+// connect opens a connection for a command that works on one outbox. The caller closes it with connection.Close.
+func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
+	if d.HasMany() {
+		return nil, errManyOutboxes
+	}
+	c, err := singleConnConfig(d.PoolConfig())
+	if err != nil {
+		return nil, err
+	}
+	conn, err := connection.Connect(ctx, c)
+	if err != nil {
+		return nil, connection.ExplainError(err)
+	}
+	if d.IsMatch {
+		if err := sql.CheckMatch(ctx, conn, d.Schema); err != nil {
+			connection.Close(ctx, conn)
+			return nil, err
+		}
+	}
+	return conn, nil
+}
+
+// connectToOutbox is like connect, but returns a *sql.SchemaError if this build can't use the schema. If the role may not read the
+// version, the command goes on, because the role of a producer has no privilege for that.
+func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
+	conn, err := connect(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := sql.ReadVersion(ctx, conn, d.Schema); err != nil && !isMissingPrivilege(err) {
+		connection.Close(ctx, conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// explainMissingPrivilege adds remedy to err if the database role lacks a privilege. It returns other errors unchanged.
+func explainMissingPrivilege(err error, remedy string) error {
+	if isMissingPrivilege(err) {
+		return fmt.Errorf("%w; %s", err, remedy)
+	}
+	return err
+}
+
+func isMissingPrivilege(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pgErr.Code == "42501" // insufficient_privilege
+}
+
+// DescribeError returns the text of a command's error. If --outbox was given, it is added to the commands that the text suggests.
+func DescribeError(parsed *kong.Context, err error) string {
+	for _, flag := range parsed.Flags() {
+		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" {
+			return admin.AddOutboxFlag(err.Error(), orEmpty(name))
+		}
+	}
+	return err.Error()
+}

@@ -1,0 +1,228 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+)
+
+// ShowCommand prints everything about one event.
+type ShowCommand struct {
+	ID string `arg:"" name:"id" help:"The event's id, which is also the message's id."`
+	Output
+
+	config.File     `group:"General:"`
+	config.Database `group:"PostgreSQL:"`
+	config.Choice   `group:"PostgreSQL:"`
+}
+
+// AfterApply checks the id. Kong calls it after parsing.
+func (c *ShowCommand) AfterApply() error {
+	if _, err := uuid.Parse(c.ID); err != nil {
+		return fmt.Errorf("%q is not an event id: it must be a UUID", c.ID)
+	}
+	return nil
+}
+
+// Run reads the event and prints it.
+func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
+	conn, err := connectToOutbox(ctx, &c.Database)
+	if err != nil {
+		return err
+	}
+	defer connection.Close(ctx, conn)
+	o, err := admin.New(conn, c.Schema)
+	if err != nil {
+		return err
+	}
+	d, err := o.Show(ctx, uuid.MustParse(c.ID), math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, orEmpty(c.Outbox))
+	if c.isJSON() {
+		return json.NewEncoder(env.Stdout).Encode(d)
+	}
+	return printEvent(env.Stdout, d)
+}
+
+func printEvent(w io.Writer, d *admin.Detail) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	printLine := func(name, value string) { fmt.Fprintf(t, "%s\t%s\n", name, value) }
+	printTime := func(name string, at *time.Time) {
+		if at != nil {
+			printLine(name, formatTimeAndAge(*at, d.Now))
+		}
+	}
+	printLine("event", d.ID.String())
+	printLine("status", d.WhatNext)
+	printLine("waits for", replaceControls(d.DescribeWaitsFor()))
+	printLine("type", replaceControls(d.Type))
+	printLine("aggregate", replaceControls(d.AggregateType+"/"+d.AggregateID))
+	printLine("sequence", fmt.Sprint(d.Sequence))
+	if d.Bulk {
+		printLine("bulk", "yes: it gives way to live events")
+	}
+	if key := orEmpty(d.OrderingKey); key != "" {
+		printLine("ordering key", replaceControls(key))
+	}
+	if d.WaitingEvents > 0 {
+		printLine("waiting", formatEventsWait(d.WaitingEvents)+" for this one, because of the same ordering key")
+	}
+	printLine("exchange", formatOptional(d.Exchange, "the relay's (--exchange)", "AMQP's default exchange"))
+	printLine("routing key", formatOptional(d.RoutingKey, "from the relay's template (--routing-key)", "empty"))
+	if d.Mandatory != nil {
+		printLine("mandatory", d.DescribeMandatory())
+	}
+	printLine("attempts", fmt.Sprint(d.Attempts))
+	if d.Takeovers > 0 {
+		printLine("taken over", formatHowOften(d.Takeovers)+" from a relay that died or lost the outbox")
+	}
+	if d.Redeliveries > 0 {
+		redelivered := formatHowOften(d.Redeliveries)
+		if d.Queue != nil {
+			redelivered += ", now only to queue " + replaceControls(*d.Queue)
+		}
+		printLine("redelivered", redelivered)
+	}
+	printTime("created", &d.CreatedAt)
+	switch d.Status {
+	case event.Pending, event.Failed:
+		printTime("available", d.AvailableAt)
+	default:
+		printTime("was due", d.DueAt)
+	}
+	printTime("first held", d.HeldAt)
+	printTime("claimed", d.ClaimedAt)
+	printTime("published", d.PublishedAt)
+	printTime("first published", d.FirstPublished)
+	if d.Delay != nil {
+		printDelay(printLine, d.Delay)
+	}
+	printTime("claim ends", d.ClaimExpiresAt)
+	if d.ClaimID != nil {
+		printLine("claim", *d.ClaimID)
+	}
+	if d.LastError != nil {
+		printLine("last error", replaceControls(*d.LastError))
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	printTimeline(w, d)
+	if len(d.Properties) > 0 {
+		fmt.Fprintf(w, "\nproperties\n%s\n", indentJSON(d.Properties))
+	}
+	if len(d.Headers) > 0 {
+		fmt.Fprintf(w, "\nheaders\n%s\n", indentJSON(d.Headers))
+	}
+	return printPayload(w, d)
+}
+
+// printDelay prints how long it took to publish the event, and why it was late.
+func printDelay(printLine func(name, value string), delay *admin.Delay) {
+	printLine("took", fmt.Sprintf("%s: %s until a relay claimed it, %s until it was published", admin.ToRoundedDuration(delay.Seconds),
+		admin.ToRoundedDuration(delay.BeforeClaim), admin.ToRoundedDuration(delay.AfterClaim)))
+	printLine("found by", delay.FoundBy)
+	if delay.Cause != "" {
+		printLine("late because", delay.Cause)
+	}
+}
+
+// formatHowOften returns "once" or "2 times".
+func formatHowOften(n int) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}
+
+// printTimeline prints the failed attempts of the event, and when operators redelivered or discarded it.
+func printTimeline(w io.Writer, d *admin.Detail) {
+	if len(d.Timeline) == 0 {
+		fmt.Fprint(w, "\ntimeline: no attempt has failed\n")
+		return
+	}
+	fmt.Fprint(w, "\ntimeline\n")
+	if d.DroppedEntries > 0 {
+		fmt.Fprintf(w, "  (%d earlier entries were dropped)\n", d.DroppedEntries)
+	}
+	for _, e := range d.Timeline {
+		what := replaceControls(e.Describe())
+		if e.Until != nil {
+			what += ", next attempt due " + formatTimeAndAge(*e.Until, d.Now)
+		}
+		fmt.Fprintf(w, "  %s  %s\n", formatTimeAndAge(e.At, d.Now), what)
+		if e.Text != "" {
+			fmt.Fprintf(w, "      %s\n", replaceControls(e.Text))
+		}
+		switch {
+		case e.Relay != "" && e.ClaimID != "":
+			fmt.Fprintf(w, "      relay %s, claim %s\n", e.Relay, e.ClaimID)
+		case e.ClaimID != "": // the name of a relay that died is not known
+			fmt.Fprintf(w, "      claim %s\n", e.ClaimID)
+		}
+	}
+}
+
+// printPayload prints the payload as indented JSON or as a hex dump.
+func printPayload(w io.Writer, d *admin.Detail) error {
+	p := &d.Payload
+	contentType := ""
+	if d.ContentType != nil {
+		contentType = ", " + replaceControls(*d.ContentType)
+	}
+	fmt.Fprintf(w, "\npayload (%s, %d bytes%s)\n", p.Type, p.Size, contentType)
+	text := hex.Dump(p.Bytes)
+	if p.JSON != nil {
+		text = indentJSON(p.JSON) + "\n"
+	}
+	_, err := fmt.Fprint(w, text)
+	return err
+}
+
+// indentJSON adds line breaks and indentation. It changes neither the numbers nor the order of the keys.
+func indentJSON(text json.RawMessage) string {
+	var b bytes.Buffer
+	if err := json.Indent(&b, text, "  ", "  "); err != nil {
+		return "  " + replaceControls(string(text))
+	}
+	lines := strings.Split("  "+b.String(), "\n")
+	for i := range lines {
+		lines[i] = replaceControls(lines[i])
+	}
+	return strings.Join(lines, "\n")
+}
+
+// formatOptional returns *value, or ifNil if value is nil, or ifEmpty if *value is empty.
+func formatOptional(value *string, ifNil, ifEmpty string) string {
+	switch {
+	case value == nil:
+		return ifNil
+	case *value == "":
+		return ifEmpty
+	}
+	return replaceControls(*value)
+}
+
+// formatTimeAndAge formats a time in UTC, followed by "(5m10s ago)" or "(in 5m10s)".
+func formatTimeAndAge(at, now time.Time) string {
+	if d := now.Sub(at); d >= 0 {
+		return fmt.Sprintf("%s (%s ago)", admin.FormatTime(&at), admin.FormatDuration(d))
+	}
+	return fmt.Sprintf("%s (in %s)", admin.FormatTime(&at), admin.FormatDuration(at.Sub(now)))
+}

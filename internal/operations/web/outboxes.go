@@ -1,0 +1,61 @@
+package web
+
+import (
+	"net/http"
+	"net/url"
+
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+)
+
+// outboxPrefix is the pattern of the path below which each of many outboxes has its views.
+const outboxPrefix = "/ui/outboxes/{outbox}/"
+
+// outboxURL returns the URL of an outbox's overview, relative to /ui/. name is empty if the relay has only one outbox.
+func outboxURL(name string) string {
+	if name == "" {
+		return ""
+	}
+	return "outboxes/" + url.PathEscape(name) + "/"
+}
+
+// outboxesData is the data of the list of outboxes.
+type outboxesData struct {
+	Outboxes     []admin.Summary // the worst first
+	WithProblems int
+}
+
+// outboxes returns the data for the list of outboxes.
+func (s *server) outboxes(r *http.Request) (any, error) {
+	data := &outboxesData{Outboxes: s.opts.Outboxes.Summarize(r.Context())}
+	for _, o := range data.Outboxes {
+		if o.State != admin.OK {
+			data.WithProblems++
+		}
+	}
+	return data, nil
+}
+
+// serveOutbox passes a request to the views of the outbox in its path. It creates the handlers for each request, because outboxes come
+// and go.
+func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
+	o, ok := s.opts.Outboxes.Find(r.PathValue("outbox"))
+	if !ok {
+		s.renderError(w, r, &pageError{http.StatusNotFound, "This relay has no such outbox."})
+		return
+	}
+	if o.DB == nil {
+		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, admin.AddOutboxFlag("The outbox is not served: "+o.DatabaseProblem, o.Name)})
+		return
+	}
+	outbox, err := admin.New(o.DB, o.Schema)
+	if err != nil {
+		s.renderError(w, r, err)
+		return
+	}
+	chosen := &server{opts: s.opts, name: o.Name, outbox: outbox, overviewReads: s.overviewReads}
+	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
+	mux := http.NewServeMux()
+	chosen.handleViews(mux, outboxPrefix)
+	mux.HandleFunc("/", chosen.renderNotFound)
+	mux.ServeHTTP(w, r)
+}
