@@ -16,6 +16,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -79,25 +80,19 @@ type Listener struct {
 // session is the state of one connection that LISTENs.
 type session struct {
 	socket     net.Conn
-	receivedAt time.Time     // when the last notification arrived, including pings
-	received   chan struct{} // receives a value after each notification, including pings
-	pingSentAt time.Time     // when the last ping was sent to this session; zero if none was sent
-	isVerified bool          // whether a ping has arrived, which shows that the connection works
+	receivedAt time.Time // when the last notification arrived, including pings
+	pingSentAt time.Time // when the last ping was sent to this session; zero if none was sent
+	isVerified bool      // whether a ping has arrived, which shows that the connection works
 }
 
 // New returns a Listener without connecting.
 func New(o Options) *Listener {
+	backOff := backoff.NewExponentialBackOff()
+	backOff.InitialInterval, backOff.MaxInterval, backOff.Multiplier = minReconnectDelay, maxReconnectDelay, 2
 	return &Listener{
 		opts: o, subscriptions: map[string]*Subscription{}, byCounter: map[uint32]*Subscription{}, checkRequested: make(chan struct{}, 1),
-		pingRequested: make(chan struct{}, 1), backOff: newBackOff(minReconnectDelay, maxReconnectDelay), id: "relay " + uuid.NewString(),
+		pingRequested: make(chan struct{}, 1), backOff: backOff, id: "relay " + uuid.NewString(),
 	}
-}
-
-// newBackOff returns a back-off whose delays double from minDelay up to maxDelay.
-func newBackOff(minDelay, maxDelay time.Duration) *backoff.ExponentialBackOff {
-	b := backoff.NewExponentialBackOff()
-	b.InitialInterval, b.MaxInterval, b.Multiplier = minDelay, maxDelay, 2
-	return b
 }
 
 // Connected reports whether the Listener has a connection over which notifications arrive.
@@ -148,7 +143,7 @@ func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
 // that calls Run.
 func (l *Listener) HandleBacklog(_ context.Context, _ string, conn *pgx.Conn) error {
 	l.mu.Lock()
-	l.session = &session{socket: conn.PgConn().Conn(), receivedAt: time.Now(), received: make(chan struct{}, 1)}
+	l.session = &session{socket: conn.PgConn().Conn()}
 	l.mu.Unlock()
 	signal(l.pingRequested)
 	return nil
@@ -163,7 +158,7 @@ func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notificatio
 	s := l.session
 	if s != nil {
 		s.receivedAt = time.Now()
-		signal(s.received)
+		_ = s.socket.SetReadDeadline(time.Time{})
 	}
 	if sub := l.subscriptions[schema]; sub != nil && sender != l.id {
 		sub.recordNotification(number)
@@ -180,20 +175,15 @@ func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notificatio
 
 // handleError records that the connection was lost, or that an attempt to connect failed. pgxlisten also calls it when ctx is done.
 func (l *Listener) handleError(ctx context.Context, err error) {
-	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) { // ErrClosed: the Listener itself has closed the connection, and recorded it
+	if ctx.Err() != nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.recordLoss(err)
-}
-
-// recordLoss records that the connection was lost, or that an attempt to connect failed. The caller holds l.mu.
-func (l *Listener) recordLoss(err error) {
-	if l.session != nil {
-		signal(l.session.received) // unblocks checkConnection, which may wait for a ping
-		l.session = nil
+	if l.session != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		err = l.session.explainSilence()
 	}
+	l.session = nil
 	l.logFailed(err)
 	l.signalConnectionChanged()
 }

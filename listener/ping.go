@@ -15,94 +15,62 @@ const (
 	pingInterval = 15 * time.Second
 	// pingTimeout is the maximum time for a ping to arrive. If a ping takes longer, the connection counts as lost.
 	pingTimeout = 5 * time.Second
-	// If a ping can't be sent, the delay before the next attempt grows from minPingRetryDelay to maxPingRetryDelay.
-	minPingRetryDelay = 50 * time.Millisecond
-	maxPingRetryDelay = pingInterval / 4
+	// pingRetryDelay is the time before the next attempt if a ping can't be sent.
+	pingRetryDelay = 200 * time.Millisecond
 )
 
-// sendPings sends a ping after each reconnect, and after pingInterval without any notification, until ctx is done. If a ping can't be sent,
-// sendPings retries with back-off.
+// sendPings sends a ping after each reconnect, and after pingInterval without any notification, until ctx is done.
 func (l *Listener) sendPings(ctx context.Context) {
-	tick := time.NewTicker(pingInterval / 4)
-	defer tick.Stop()
-	backOff := newBackOff(minPingRetryDelay, maxPingRetryDelay)
-	var retry <-chan time.Time // receives a value when it is time to retry; nil if the last ping was sent
-	for {
+	for wait := pingInterval; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-l.pingRequested:
-		case <-retry:
-		case <-tick.C:
-			l.mu.Lock()
-			isPingDue := l.session != nil && time.Since(l.session.receivedAt) >= pingInterval
-			l.mu.Unlock()
-			if !isPingDue {
-				continue
-			}
+		case <-time.After(wait):
 		}
-		if l.checkConnection(ctx) {
-			retry = nil
-			backOff.Reset()
-		} else {
-			retry = time.After(backOff.NextBackOff())
-		}
+		wait = l.pingIfDue(ctx)
 	}
 }
 
-// checkConnection sends a ping, and waits until this ping or another notification has arrived. If none arrives within pingTimeout, the
-// connection does not work, and checkConnection closes it. It returns false if the ping could not be sent.
-func (l *Listener) checkConnection(ctx context.Context) (sent bool) {
+// pingIfDue sends a ping unless the connection is known to work, and returns the time until the next may be due. If no notification
+// arrives within pingTimeout after a ping, reading fails, and pgxlisten replaces the connection.
+func (l *Listener) pingIfDue(ctx context.Context) (wait time.Duration) {
 	began := time.Now()
 	l.mu.Lock()
 	s := l.session
-	if s != nil {
+	if s == nil {
+		wait = pingInterval
+	} else if s.isVerified {
+		wait = pingInterval - began.Sub(s.receivedAt)
+	}
+	if wait <= 0 {
 		s.pingSentAt = began
 	}
 	l.mu.Unlock()
-	if s == nil {
-		return true
+	if wait > 0 {
+		return wait
 	}
 	pingCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if err := l.notify(pingCtx, ""); err != nil {
 		l.opts.Logger.Debug("listener could not notify itself", "error", err)
-		return false
+		return pingRetryDelay
 	}
-	for {
-		l.mu.Lock()
-		hasArrived, isCurrent := s.receivedAt.After(began), l.session == s
-		l.mu.Unlock()
-		if hasArrived || !isCurrent {
-			return true
-		}
-		select {
-		case <-s.received:
-		case <-pingCtx.Done():
-			if ctx.Err() == nil {
-				l.closeBroken(s)
-			}
-			return true
-		}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.receivedAt.Before(began) && ctx.Err() == nil {
+		_ = s.socket.SetReadDeadline(time.Now().Add(pingTimeout)) // HandleNotification removes it
 	}
+	return pingInterval
 }
 
-// closeBroken closes a connection over which no notification arrives, not even the one that the Listener has sent to itself. It also logs
-// the probable cause.
-func (l *Listener) closeBroken(s *session) {
-	l.mu.Lock()
-	cause := "the connection is half-open"
-	if !s.isVerified {
-		cause = "the listen URL seems to lead through a transaction-mode pooler: point --listen-url at PostgreSQL itself"
+// explainSilence returns the probable cause if no notification has arrived over a connection, not even a ping.
+func (s *session) explainSilence() error {
+	if s.isVerified {
+		return fmt.Errorf("no notification within %s: the connection is half-open", pingTimeout)
 	}
-	isCurrent := l.session == s
-	if isCurrent {
-		l.recordLoss(fmt.Errorf("no notification within %s: %s", pingTimeout, cause))
-	}
-	l.mu.Unlock()
-	if isCurrent {
-		_ = s.socket.Close() // unblocks the goroutine that reads from it
-	}
+	return fmt.Errorf("no notification within %s: the listen URL seems to lead through a transaction-mode pooler: "+
+		"point --listen-url at PostgreSQL itself", pingTimeout)
 }
 
 // handlePing is called when a ping has arrived, on the goroutine that LISTENs. After the first one, it prepares the session, and records that
