@@ -111,3 +111,16 @@ func TestOpenTransactionDelaysNothing(t *testing.T) {
 	o.insert(1, "good", "ordering_key", "'a'") // the relay has remembered a higher start for this key
 	o.await(2, "waits_for = 'key'")
 }
+
+// The id with only zeros must not be taken for "no earlier event".
+func TestEventWithTheNilUUIDHoldsItsKey(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.insert(1, "dead", "ordering_key", "'a'", "status", "'DEAD'", "id", "'00000000-0000-0000-0000-000000000000'")
+	o.insert(1, "follows", "ordering_key", "'a'")
+	o.start()
+	o.await(1, "event_type = 'follows' and (waits_for = 'key' or status = 'PUBLISHED')")
+	if sent := o.broker.sequences(""); len(sent) > 0 {
+		t.Errorf("sent %v", sent)
+	}
+}

@@ -42,6 +42,19 @@ func TestEventThatCannotBeClaimedHoldsOnlyItsKey(t *testing.T) {
 	}
 }
 
+// An event that has been taken over twice is claimed alone. That must not last for as long as its mark is refused.
+func TestRefusedMarkOfAnEventThatIsClaimedAloneDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.insert(1, "stuck", "takeovers", "2")
+	o.insert(1, "other")
+	allow := o.refuse("old.event_type = 'stuck' and new.status = 'PUBLISHED'", "raise 'no'")
+	o.start()
+	o.await(1, "event_type = 'other' and status = 'PUBLISHED'")
+	allow()
+	o.awaitFinished()
+}
+
 func TestEventThatCannotBeMarkedIsNotSentAgain(t *testing.T) {
 	t.Parallel()
 	for name, obstruct := range obstacles {
