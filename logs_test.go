@@ -17,7 +17,7 @@ import (
 type line struct{ level, keys string }
 
 // messageArgument contains the functions that log, and which of their arguments is the message.
-var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "CountEvents": 1}
+var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "CountEvents": 1, "Resolve": 1}
 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
@@ -124,10 +124,13 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 }
 
 // ofEvent contains the keys that logFailure logs.
-var ofEvent = strings.Fields("events event_id event_type aggregate_id attempt wake lag claim_id outcome error")
+var ofEvent = strings.Fields("events event_type error event_id aggregate_id attempt outcome claim_id")
 
 // level returns the level of a call, or "" if that is not a constant.
 func level(method string, call *ast.CallExpr) string {
+	if method == "Resolve" {
+		return "info"
+	}
 	if messageArgument[method] == 0 {
 		return strings.ToLower(method)
 	}

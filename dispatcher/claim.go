@@ -115,7 +115,7 @@ func (t *term) nextSearch(limit int) scanner.Search {
 
 // handleClaim takes the events of a claim, and notes where to search next.
 func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
-	t.gates.setPauses(claim.Pauses)
+	t.setPauses(claim.Pauses)
 	t.dueAt = map[scanner.WaitsFor]time.Time{}
 	for lane, dueIn := range claim.DueIn {
 		t.dueAt[lane] = t.now.Add(dueIn)

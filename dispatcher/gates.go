@@ -36,7 +36,21 @@ type gate struct {
 	isSilent    bool      // whether a confirm has timed out, so that new events have to wait here, too
 }
 
-func (gs *gates) setPauses(types []string) { gs.pauses = setOf(types) }
+// setPauses records the pauses that a claim has seen, and logs those that have begun or ended.
+func (t *term) setPauses(types []string) {
+	pauses := setOf(types)
+	for eventType := range pauses {
+		if !t.gates.pauses[eventType] {
+			t.opts.Logger.Warn("events are paused until somebody runs outbox-relay resume", "event_type", cmp.Or(eventType, "all"))
+		}
+	}
+	for eventType := range t.gates.pauses {
+		if !pauses[eventType] {
+			t.opts.Logger.Info("events are no longer paused", "event_type", cmp.Or(eventType, "all"))
+		}
+	}
+	t.gates.pauses = pauses
+}
 
 func (gs *gates) hasPauses(types []string) bool { return maps.Equal(gs.pauses, setOf(types)) }
 

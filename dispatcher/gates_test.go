@@ -134,8 +134,10 @@ func TestPauseOfAType(t *testing.T) {
 	if got := o.broker.sequences(""); len(got) != 1 {
 		t.Errorf("sent %v during the pause", got)
 	}
+	o.awaitLog(`events are paused until somebody runs outbox-relay resume" event_type=paused`)
 	o.operate("select outbox.resume('paused', 'test')")
 	o.awaitFinished()
+	o.awaitLog(`events are no longer paused" event_type=paused`)
 }
 
 func TestPauseOfTheOutbox(t *testing.T) {

@@ -117,6 +117,9 @@ func (t *term) mark(ctx context.Context) {
 			f.retryAt, later = time.Now().Add(maxRetryInterval/2), append(later, f)
 			continue
 		}
+		if !f.retryAt.IsZero() {
+			t.logAccepted()
+		}
 		if err == nil {
 			marked = append(marked, f)
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -17,7 +18,7 @@ type Metrics struct {
 	Wakeups             *prometheus.CounterVec // its label "reason" is a Reason
 	EventsClaimed       *prometheus.CounterVec // its label "reason" is a Reason
 	MissedNotifications prometheus.Counter
-	LeaseLost           prometheus.Counter
+	ClaimsLost          prometheus.Counter
 	InFlight, Owner     prometheus.Gauge
 }
 
@@ -30,22 +31,18 @@ type Histograms struct {
 
 // NewHistograms returns histograms that are registered with reg.
 func NewHistograms(reg prometheus.Registerer) *Histograms {
-	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
-		reg.MustRegister(h)
-		return h
+	with := promauto.With(reg)
+	opts := func(name, help string, buckets []float64) prometheus.HistogramOpts {
+		return prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets}
 	}
 	h := &Histograms{
-		DeliveryLag: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "outbox_delivery_lag_seconds",
-			Help:    "Time from when an event could first be sent until its confirm, by the reason of the wake-up that found the event.",
-			Buckets: prometheus.ExponentialBucketsRange(0.0005, 1000, 24),
-		}, []string{"reason"}),
-		ClaimSeconds: histogram("outbox_claim_seconds", "Duration of one claim.", prometheus.ExponentialBucketsRange(0.0001, 10, 16)),
-		ConfirmSeconds: histogram("outbox_confirm_seconds", "Time from sending the events of a claim until RabbitMQ had answered for all of them.",
-			prometheus.ExponentialBucketsRange(0.0001, 60, 18)),
+		DeliveryLag: with.NewHistogramVec(opts("outbox_delivery_lag_seconds",
+			"Time from when an event could first be sent until its confirm, by the reason of the wake-up that found the event.",
+			prometheus.ExponentialBucketsRange(0.0005, 1000, 24)), []string{"reason"}),
+		ClaimSeconds: with.NewHistogram(opts("outbox_claim_seconds", "Duration of one claim.", prometheus.ExponentialBucketsRange(0.0001, 10, 16))),
+		ConfirmSeconds: with.NewHistogram(opts("outbox_confirm_seconds", "Time from sending a batch until RabbitMQ had answered for all its events.",
+			prometheus.ExponentialBucketsRange(0.0001, 60, 18))),
 	}
-	reg.MustRegister(h.DeliveryLag)
 	for _, reason := range reasons {
 		h.DeliveryLag.WithLabelValues(string(reason))
 	}
@@ -54,15 +51,12 @@ func NewHistograms(reg prometheus.Registerer) *Histograms {
 
 // NewMetrics returns metrics that are registered with reg. The counters for all possible label values exist from the start, and begin at 0.
 func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
+	with := promauto.With(reg)
 	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
-		reg.MustRegister(c)
-		return c
+		return with.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	byReason := func(name, help string) *prometheus.CounterVec {
-		c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"reason"})
-		reg.MustRegister(c)
-		return c
+		return with.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"reason"})
 	}
 	m := &Metrics{
 		Histograms:          histograms,
@@ -72,11 +66,10 @@ func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 		Wakeups:             byReason("outbox_wakeups_total", "Wake-ups of the relay, by reason."),
 		EventsClaimed:       byReason("outbox_events_claimed_total", "Events claimed and sent, by the reason of the wake-up that found them."),
 		MissedNotifications: counter("outbox_missed_notifications_total", "Events that the scan found although a notification should have come."),
-		LeaseLost:           counter("outbox_lease_lost_total", "Events that another relay took over before their outcome was saved."),
-		InFlight:            prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
-		Owner:               prometheus.NewGauge(prometheus.GaugeOpts{Name: "outbox_owner", Help: "1 while this relay owns the outbox, 0 while it stands by."}),
+		ClaimsLost:          counter("outbox_claims_lost_total", "Events that another relay took over before their outcome was saved."),
+		InFlight:            with.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
+		Owner:               with.NewGauge(prometheus.GaugeOpts{Name: "outbox_owner", Help: "1 while this relay owns the outbox, 0 while it stands by."}),
 	}
-	reg.MustRegister(m.InFlight, m.Owner)
 	for _, reason := range reasons {
 		if reason == ReasonNotify || reason == ReasonScan || reason == ReasonReconnect { // the others need no wake-up
 			m.Wakeups.WithLabelValues(string(reason))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -17,8 +18,8 @@ func (t *term) record(marked []*flight, lost int) {
 	m := t.opts.Metrics
 	m.InFlight.Set(float64(len(t.inFlight)))
 	if lost > 0 {
-		m.LeaseLost.Add(float64(lost))
-		t.eventLog.CountEvents(slog.LevelWarn, "lease lost: another relay has taken these events and may have sent them too", "", lost)
+		m.ClaimsLost.Add(float64(lost))
+		t.eventLog.CountEvents(slog.LevelWarn, "claims lost: another relay has taken these events and may have sent them too", throttle.Cause{}, lost)
 	}
 	byReason := map[Reason][]*flight{}
 	for _, f := range marked {
@@ -32,7 +33,6 @@ func (t *term) record(marked []*flight, lost int) {
 	if len(marked) > 0 {
 		t.opts.Logger.Debug("marked", "events", len(marked))
 	}
-	t.eventLog.Flush()
 }
 
 // recordAttempts records the attempts of events that were claimed for the same reason.
@@ -50,6 +50,9 @@ func (t *term) recordAttempts(reason Reason, flights []*flight) {
 			t.recordFailure(f)
 			continue
 		}
+		if f.Attempt > 1 || f.WaitedFor == scanner.ForDestination {
+			t.eventLog.Resolve(subjectOf(f), "events that had failed are published now", "event_type", f.Type)
+		}
 		lags = append(lags, f.LagAt(f.outcomeAt))
 		observeLag(lagMetric, f.LagAt(f.outcomeAt), traceID)
 		if f.delay() >= event.LateThreshold {
@@ -64,11 +67,16 @@ func (t *term) recordAttempts(reason Reason, flights []*flight) {
 	}
 }
 
+// subjectOf returns the subject of an event's problems in the log. They are over when a retry of its type succeeds.
+func subjectOf(f *flight) string { return "type " + f.Type }
+
 // recordFailure counts and logs an attempt that has failed.
 func (t *term) recordFailure(f *flight) {
-	mark, cause := &f.mark, f.mark.Error
-	if f.outcome.Verdict == event.ClosedChannel { // the reason names the exchange, and there may be thousands of wrong names
-		cause = strconv.Itoa(mark.Code)
+	mark, cause := &f.mark, throttle.Cause{Detail: f.mark.Error, Subject: subjectOf(f)}
+	if mark.WaitsFor == scanner.ForDestination {
+		cause.Detail = f.Type
+	} else if f.outcome.Verdict == event.ClosedChannel { // the error names the exchange, and there may be thousands of wrong names
+		cause.Detail = strconv.Itoa(mark.Code)
 	}
 	if mark.Outcome != takenOver {
 		t.opts.Metrics.PublishFailures.WithLabelValues(mark.Outcome).Inc()
@@ -76,24 +84,23 @@ func (t *term) recordFailure(f *flight) {
 	switch {
 	case mark.Status == event.Dead:
 		t.opts.Metrics.Dead.WithLabelValues(mark.Outcome).Inc()
-		t.logFailure(slog.LevelError, "event is DEAD, will not be retried", cause, f)
+		t.logFailure(slog.LevelError, "event is DEAD, will not be retried", throttle.Cause{Detail: cause.Detail}, f)
 	case mark.Status == event.Failed:
 		t.logFailure(slog.LevelWarn, "event failed, will be retried", cause, f, "retry_in", mark.Delay.Round(time.Millisecond))
 	case f.outcome.TimedOut:
-		t.logFailure(slog.LevelWarn, "a queue gives no confirms: events of this type wait, one is tried at a time", f.Type, f)
+		t.logFailure(slog.LevelWarn, "a queue gives no confirms: events of this type wait, one is tried at a time", cause, f)
 	case mark.WaitsFor == scanner.ForDestination:
-		t.logFailure(slog.LevelWarn, "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time", f.Type, f)
+		t.logFailure(slog.LevelWarn, "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time", cause, f)
 	default:
-		t.eventLog.CountEvents(slog.LevelInfo, "events handed back, no attempt spent", "", 1)
+		t.eventLog.CountEvents(slog.LevelInfo, "events handed back, no attempt spent", throttle.Cause{}, 1)
 	}
 }
 
 // logFailure logs an event that was not published. more contains further log keys and values.
-func (t *term) logFailure(level slog.Level, message, cause string, f *flight, more ...any) {
+func (t *term) logFailure(level slog.Level, message string, cause throttle.Cause, f *flight, more ...any) {
 	t.eventLog.CountEvents(level, message, cause, 1, append([]any{
-		"event_id", f.ID, "event_type", f.Type, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
-		"wake", f.reason, "lag", f.LagAt(time.Now()).Round(time.Microsecond), "claim_id", f.mark.ClaimID,
-		"outcome", f.mark.Outcome, "error", f.mark.Error,
+		"event_type", f.Type, "error", f.mark.Error, "event_id", f.ID, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
+		"outcome", f.mark.Outcome, "claim_id", f.mark.ClaimID,
 	}, more...)...)
 }
 
@@ -119,7 +126,6 @@ func (t *term) logLate(events int, f *flight) {
 	case f.reason == ReasonBacklog:
 		cause = "behind a backlog; if that is a backfill, insert its events with bulk = true"
 	}
-	t.eventLog.CountEvents(slog.LevelInfo, "events were late", cause, events,
-		"event_id", f.ID, "event_type", f.Type, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
-		"wake", f.reason, "lag", before+after, "before_claim", before, "after_claim", after, "claim_id", f.mark.ClaimID, "cause", cause)
+	t.eventLog.CountEvents(slog.LevelInfo, "events were late", throttle.Cause{Detail: cause}, events,
+		"lag", before+after, "cause", cause, "event_type", f.Type, "event_id", f.ID, "wake", f.reason, "before_claim", before, "after_claim", after)
 }

@@ -3,6 +3,7 @@ package dispatcher
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
@@ -21,6 +22,30 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 	}
 }
 
+func TestLogSaysWhenProblemsAreOver(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.broker.answerType("unbound", returned)
+	o.insert(1, "unbound")
+	o.insert(1, "stuck")
+	unlock := o.lock("event_type = 'stuck'")
+	r := o.start(func(s *settings) { s.Policy.MaxAttempts, s.Policy.BackoffMax = 1_000_000, 100*time.Millisecond })
+	o.awaitLog("event failed, will be retried")
+	o.awaitLog("the database refuses an event")
+	o.broker.answerType("another", returned)
+	unlock()
+	o.awaitFinished()
+	r.awaitIdle(t)
+	o.insertSilently(1, "silent")
+	r.SetScanInterval(100 * time.Millisecond)
+	o.awaitLog("the scan found events without a notification")
+	r.SetScanInterval(time.Hour) // the relay has to wake up for the log alone
+	o.insert(1, "notified")
+	o.awaitLog(`events that had failed are published now" event_type=unbound`)
+	o.awaitLog("the database no longer refuses events")
+	o.awaitLog("notifications arrive again")
+}
+
 func TestEventThatWasClaimedAgainIsNotCountedAsPublished(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
@@ -30,10 +55,10 @@ func TestEventThatWasClaimedAgainIsNotCountedAsPublished(t *testing.T) {
 	o.awaitSent(3, "slow")
 	o.exec("update outbox.events set claim_id = gen_random_uuid() where sequence = 1")
 	confirm()
-	o.awaitLog("lease lost")
+	o.awaitLog("claims lost")
 	r.stop()
-	if m := r.opts.Metrics; value(m.Published) != 2 || value(m.LeaseLost) != 1 {
-		t.Errorf("%v events count as published, and %v as lost; want 2 and 1", value(m.Published), value(m.LeaseLost))
+	if m := r.opts.Metrics; value(m.Published) != 2 || value(m.ClaimsLost) != 1 {
+		t.Errorf("%v events count as published, and %v as lost; want 2 and 1", value(m.Published), value(m.ClaimsLost))
 	}
 }
 

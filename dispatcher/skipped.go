@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -17,6 +18,8 @@ const (
 	// A skipped event is tried again after half the time for which it has been skipped, but after maxRetryInterval at the latest. It is
 	// logged once it has been skipped for that long.
 	maxRetryInterval = 2 * time.Second
+	// refusedSubject is the subject of these log lines.
+	refusedSubject = "refused"
 )
 
 // skipped contains the events that claims have found, but could not take: another session has locked them, or PostgreSQL has refused the
@@ -114,6 +117,7 @@ func (t *term) handleRetries(ids scanner.IDSearch, claim *scanner.Claim) {
 			if delete(t.skipped.events, id); e.isNew {
 				t.skipped.newEvents--
 			}
+			t.logAccepted()
 			if e.key != nil {
 				t.keys.release(e.key)
 			}
@@ -133,6 +137,10 @@ func (t *term) retryLater(id uuid.UUID, err error) {
 // logRefused logs an event whose row the relay can't change.
 func (t *term) logRefused(id uuid.UUID, operation string, err error) {
 	t.eventLog.CountEvents(slog.LevelWarn, "the database refuses an event: it is retried until the cause is fixed, and delays only its ordering key",
-		operation, 1, "event_id", id, "while", operation, "error", err)
-	t.eventLog.Flush()
+		throttle.Cause{Detail: operation, Subject: refusedSubject}, 1, "error", err, "event_id", id, "while", operation)
+}
+
+// logAccepted is called when the relay has changed a row that it could not change before, or when that row is gone.
+func (t *term) logAccepted() {
+	t.eventLog.Resolve(refusedSubject, "the database no longer refuses events")
 }

@@ -104,10 +104,11 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 		case t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout:
 			return errNoBroker
 		}
+		logAt := t.eventLog.Flush()
 		if claimed { // go on at once, but do not ignore scans and operators during a backlog
 			timer.Reset(0)
 		} else {
-			timer.Reset(time.Until(t.nextTurnAt()))
+			timer.Reset(time.Until(t.nextTurnAt(logAt)))
 		}
 		if err := t.wait(ctx, timer); err != nil {
 			return err
@@ -129,6 +130,7 @@ func (t *term) finish(ctx context.Context) (unmarked int) {
 		t.handleOutcomes(<-t.outcomes)
 		t.receiveOutcomes()
 	}
+	t.eventLog.Flush()
 	if unmarked = len(t.inFlight); unmarked > 0 {
 		t.opts.Logger.Warn("outcomes not saved: the events are sent again in the next term", "events", unmarked)
 	}
@@ -183,14 +185,15 @@ func (t *term) receiveOutcomes() {
 }
 
 // nextTurnAt returns when the loop has work even if nothing happens. Work that is due already waits for room or for RabbitMQ, and these end
-// the wait themselves.
-func (t *term) nextTurnAt() time.Time {
+// the wait themselves. logAt is when the next log line is due.
+func (t *term) nextTurnAt(logAt time.Time) time.Time {
 	next := t.wakeUp.nextScanAt
 	consider := func(at time.Time) {
 		if at.After(t.now) && at.Before(next) {
 			next = at
 		}
 	}
+	consider(logAt)
 	consider(t.markAt)
 	consider(t.wakeUp.pollAt)
 	consider(t.wakeUp.missedAt)

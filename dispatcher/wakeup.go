@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -36,6 +37,8 @@ const (
 	minPollInterval, maxPollInterval = time.Millisecond, time.Second
 	// notificationGrace is how long the relay waits for the notification of an event that a scan has found, before it counts it as missed.
 	notificationGrace = time.Second
+	// missedSubject is the subject of the log lines about that.
+	missedSubject = "notifications"
 )
 
 // wakeUp says when the loop claims new events, and when it scans.
@@ -67,6 +70,7 @@ func (t *term) handleNotification() {
 	t.wake(ReasonNotify)
 	t.wakeUp.busyUntil = time.Now().Add(busyTime)
 	t.wakeUp.unnotified, t.wakeUp.missedAt = 0, time.Time{} // notifications are late, but not lost
+	t.eventLog.Resolve(missedSubject, "notifications arrive again")
 }
 
 // handleRequest handles the notification of an operator, who may have freed held events, or of a standby, which wants a sign of life.
@@ -143,8 +147,8 @@ func (t *term) requestScan() {
 	if w.unnotified > 0 && !t.now.Before(w.missedAt) {
 		t.opts.Metrics.MissedNotifications.Add(float64(w.unnotified))
 		t.stats.AddMissedNotifications(w.unnotified)
-		t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause", "", w.unnotified)
-		t.eventLog.Flush()
+		t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
+			throttle.Cause{Subject: missedSubject}, w.unnotified)
 		t.opts.CheckSetup()
 		w.unnotified = 0
 	}

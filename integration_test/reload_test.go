@@ -94,7 +94,7 @@ func TestMetricsThatArePromised(t *testing.T) {
 		"outbox_events": "gauge", "outbox_oldest_pending_age_seconds": "gauge", "outbox_published_total": "counter",
 		"outbox_wakeups_total": "counter", "outbox_events_claimed_total": "counter", "outbox_missed_notifications_total": "counter",
 		"outbox_delivery_lag_seconds": "histogram", "outbox_confirm_seconds": "histogram", "outbox_claim_seconds": "histogram",
-		"outbox_lease_lost_total": "counter", "outbox_in_flight_events": "gauge", "outbox_listener_connected": "gauge",
+		"outbox_claims_lost_total": "counter", "outbox_in_flight_events": "gauge", "outbox_listener_connected": "gauge",
 		"outbox_broker_connected": "gauge", "outbox_broker_blocked": "gauge", "outbox_publish_failures_total": "counter",
 		"outbox_dead_total": "counter", "outbox_scan_interval_seconds": "gauge", "outbox_listener_echo_seconds": "gauge",
 		"outbox_owner": "gauge",

@@ -32,15 +32,15 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 
 			sleeper.signal(syscall.SIGCONT)
 			o.eventually("the sleeper finds its leases lost", func() bool {
-				return sleeper.metric("outbox_lease_lost_total") == events
+				return sleeper.metric("outbox_claims_lost_total") == events
 			})
-			if line := sleeper.logged("lease lost"); !strings.Contains(line, fmt.Sprint(`"events":`, events)) {
+			if line := sleeper.logged("claims lost"); !strings.Contains(line, fmt.Sprint(`"events":`, events)) {
 				t.Errorf("logged %q", line)
 			}
 			if now := o.rows(); !slices.Equal(now, marked) {
 				t.Errorf("the sleeper has changed what the other had marked: %q, and before %q", now, marked)
 			}
-			if n := other.metric("outbox_lease_lost_total"); n != 0 {
+			if n := other.metric("outbox_claims_lost_total"); n != 0 {
 				t.Errorf("the other lost %v leases", n)
 			}
 			sleeper.logged(lostOutbox)

@@ -17,14 +17,14 @@ func TestSummaryCountsEvents(t *testing.T) {
 		r := Summary{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		for second := range 150 {
 			for event := range 10 {
-				r.CountEvents(slog.LevelWarn, "failed", "no queue", 1, "event_id", 10*second+event)
+				r.CountEvents(slog.LevelWarn, "failed", Cause{Detail: "no queue"}, 1, "event_id", 10*second+event)
 			}
 			r.Flush()
 			time.Sleep(time.Second)
 		}
-		r.CountEvents(slog.LevelWarn, "failed", "too large", 1, "event_id", "another")
+		r.CountEvents(slog.LevelWarn, "failed", Cause{Detail: "too large"}, 1, "event_id", "another")
 		r.Flush()
-		for range 5 {
+		for range 60 {
 			time.Sleep(time.Minute)
 			r.Flush()
 		}
@@ -43,5 +43,40 @@ func TestSummaryCountsEvents(t *testing.T) {
 		if len(r.causes) != 0 {
 			t.Errorf("%d causes are left", len(r.causes))
 		}
+	})
+}
+
+func TestSummaryLogsAProblemOnlyWhileItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		r := Summary{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		fail := func() { r.CountEvents(slog.LevelWarn, "fails", Cause{Subject: "orders"}, 1); r.Flush() }
+		expect := func(when string, want ...string) {
+			t.Helper()
+			var lines []string
+			for line := range strings.Lines(log.String()) {
+				_, line, _ = strings.Cut(strings.TrimSpace(line), "msg=")
+				lines = append(lines, line)
+			}
+			if log.Reset(); !slices.Equal(lines, want) {
+				t.Errorf("%s: got %q, want %q", when, lines, want)
+			}
+		}
+		for range 90 {
+			fail()
+			r.Resolve("orders", "works")
+			time.Sleep(time.Second)
+		}
+		expect("while it comes and goes", "fails events=1", "fails events=60")
+		time.Sleep(time.Until(r.Flush()))
+		r.Flush()
+		expect("after the last failure", "works")
+
+		fail()
+		fail()
+		r.Resolve("invoices", "works")
+		time.Sleep(2 * time.Minute)
+		r.FlushAll()
+		expect("without a sign that it is over", "fails events=1")
 	})
 }
