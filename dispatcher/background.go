@@ -16,10 +16,10 @@ const (
 	maxScanPause    = 5 * time.Minute
 )
 
-// finding is a part of the result of a full scan.
-type finding struct {
-	indexes *scanner.Findings // only in the first part
-	cause   scanner.WaitsFor  // what the groups wait for
+// scanPart is a part of the result of a full scan.
+type scanPart struct {
+	indexes *scanner.ScanResult // only in the first part
+	cause   scanner.WaitsFor    // what the groups wait for
 	groups  []scanner.Parked
 
 	isLast bool
@@ -28,10 +28,10 @@ type finding struct {
 }
 
 // scanOnRequest runs a full scan for each request, beside the loop, and sends it the results. It returns when ctx is done.
-func (d *Dispatcher) scanOnRequest(ctx context.Context, requests <-chan scanner.Visit, findings chan<- finding) {
-	send := func(f finding) {
+func (d *Dispatcher) scanOnRequest(ctx context.Context, requests <-chan scanner.CommonArgs, scanParts chan<- scanPart) {
+	send := func(f scanPart) {
 		select {
-		case findings <- f:
+		case scanParts <- f:
 		case <-ctx.Done():
 		}
 	}
@@ -42,17 +42,17 @@ func (d *Dispatcher) scanOnRequest(ctx context.Context, requests <-chan scanner.
 		case v := <-requests:
 			began := time.Now()
 			err := d.scan(ctx, &v, send)
-			send(finding{isLast: true, pause: min(scanPauseFactor*time.Since(began), maxScanPause), err: err})
+			send(scanPart{isLast: true, pause: min(scanPauseFactor*time.Since(began), maxScanPause), err: err})
 		}
 	}
 }
 
-func (d *Dispatcher) scan(ctx context.Context, v *scanner.Visit, send func(finding)) error {
+func (d *Dispatcher) scan(ctx context.Context, v *scanner.CommonArgs, send func(scanPart)) error {
 	found, err := d.table.Scan(ctx, v)
 	if err != nil {
 		return err
 	}
-	send(finding{indexes: found})
+	send(scanPart{indexes: found})
 	for _, cause := range found.Parked {
 		for after, more := "", true; more; {
 			var groups []scanner.Parked
@@ -61,7 +61,7 @@ func (d *Dispatcher) scan(ctx context.Context, v *scanner.Visit, send func(findi
 			}
 			if len(groups) > 0 {
 				after = groups[len(groups)-1].Name
-				send(finding{cause: cause, groups: groups})
+				send(scanPart{cause: cause, groups: groups})
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	if r.Search = t.nextSearch(r.MaxEvents); r.Search == nil && t.now.Before(t.wakeUp.pollAt) {
 		return false, nil
 	}
-	r.Visit = t.visit()
+	r.CommonArgs = t.commonArgs()
 	r.MaxBytes = t.opts.Budget.reserve()
 	defer t.opts.Budget.add(-r.MaxBytes)
 	_, byID := r.Search.(scanner.IDSearch)

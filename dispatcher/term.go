@@ -40,8 +40,8 @@ type term struct {
 
 	wakeUp       wakeUp
 	heartbeat    *time.Timer // fires when a sign of life is due
-	scans        chan scanner.Visit
-	findings     chan finding
+	scans        chan scanner.CommonArgs
+	scanParts    chan scanPart
 	brokerLostAt time.Time // when the loop noticed that RabbitMQ is not available; zero while it is
 }
 
@@ -53,7 +53,7 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 		claimSize: min(firstClaimSize, d.opts.BatchSize),
 		keys:      newKeys(), gates: gates{byID: map[gateID]*gate{}}, skipped: skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
 		wakeUp: wakeUp{reason: reason}, heartbeat: time.NewTimer(heartbeatInterval),
-		scans: make(chan scanner.Visit, 1), findings: make(chan finding),
+		scans: make(chan scanner.CommonArgs, 1), scanParts: make(chan scanPart),
 	}
 	close(t.lastSent)
 	d.opts.CheckSetup()
@@ -63,7 +63,7 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 	confirmCtx, stopWaiting := withGrace(ctx, d.opts.Grace*3/4)
 	markCtx, stopMarking := context.WithCancel(graceCtx)
 	var background sync.WaitGroup
-	background.Go(func() { d.scanOnRequest(sendCtx, t.scans, t.findings) })
+	background.Go(func() { d.scanOnRequest(sendCtx, t.scans, t.scanParts) })
 	background.Go(func() { d.prune(sendCtx) })
 	background.Go(func() { d.showLife(markCtx, id, t.heartbeat) })
 
@@ -162,8 +162,8 @@ func (t *term) wait(ctx context.Context, timer *time.Timer) error {
 		t.wake(ReasonReconnect)
 	case <-t.intervalChanged:
 		t.wakeUp.nextScanAt = time.Time{}
-	case found := <-t.findings:
-		return t.handleFinding(found)
+	case found := <-t.scanParts:
+		return t.handleScanPart(found)
 	}
 	t.receiveOutcomes()
 	if received(t.listener.Notified()) {

@@ -95,9 +95,9 @@ func (t *term) reasonForNew() Reason {
 	return ReasonPoll
 }
 
-// visit returns the arguments that the next claim or scan has in common.
-func (t *term) visit() scanner.Visit {
-	v := scanner.Visit{Term: t.id, ValidFor: t.ScanInterval() + ownerTimeout, LookAhead: forever, SkippedIDs: t.skipped.ids()}
+// commonArgs returns the arguments that the next claim or scan has in common.
+func (t *term) commonArgs() scanner.CommonArgs {
+	v := scanner.CommonArgs{Term: t.id, ValidFor: t.ScanInterval() + ownerTimeout, LookAhead: forever, SkippedIDs: t.skipped.ids()}
 	if t.now.Before(t.wakeUp.busyUntil) {
 		v.ValidFor, v.LookAhead = ownerTimeout, busyTime
 	}
@@ -158,7 +158,7 @@ func (t *term) requestScan() {
 	}
 	switch {
 	case !w.isScanning && (w.isScanRequested || isDue && !t.now.Before(w.nextFullScanAt)):
-		v := t.visit()
+		v := t.commonArgs()
 		t.scans <- v
 		t.promise(v.ValidFor)
 		w.isScanning, w.isScanRequested = true, false
@@ -168,8 +168,8 @@ func (t *term) requestScan() {
 	}
 }
 
-// handleFinding lets the next claims take what a scan has found.
-func (t *term) handleFinding(found finding) error {
+// handleScanPart lets the next claims take what a scan has found.
+func (t *term) handleScanPart(found scanPart) error {
 	w := &t.wakeUp
 	if found.err != nil {
 		return found.err

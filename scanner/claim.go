@@ -19,8 +19,8 @@ import (
 // a long transaction has kept vacuum from cleaning the table.
 const maxClaimTimeout = 8 * time.Minute
 
-// Visit contains the arguments that a claim and a scan have in common.
-type Visit struct {
+// CommonArgs contains the arguments that a claim and a scan have in common.
+type CommonArgs struct {
 	Term       Term
 	ValidFor   time.Duration // the owner promises its next sign of life within this time
 	LookAhead  time.Duration // how far ahead to search for the next due event
@@ -29,7 +29,7 @@ type Visit struct {
 
 // Request describes a claim.
 type Request struct {
-	Visit
+	CommonArgs
 	Search    Search // nil if the claim takes only new events
 	MaxEvents int
 	MaxBytes  int64 // limits the total of Event.Size, but the first event is claimed even if it is larger
@@ -45,7 +45,7 @@ type Request struct {
 // State is what a claim or a scan has seen of the outbox.
 type State struct {
 	Pauses []string                   // the paused event types; "" means the whole outbox
-	DueIn  map[WaitsFor]time.Duration // for each lane with an event within Visit.LookAhead: time until that is due; may be negative
+	DueIn  map[WaitsFor]time.Duration // for each lane with an event within CommonArgs.LookAhead: time until that is due; may be negative
 }
 
 // Claim is the result of a claim.
@@ -86,7 +86,7 @@ type Candidate struct {
 // new term.
 func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, error) {
 	claim := Claim{ID: uuid.New()}
-	args := f.args(&r.Visit)
+	args := f.args(&r.CommonArgs)
 	busyKeys := slices.Collect(maps.Keys(r.KeyStarts))
 	maps.Copy(args, namedArgs{
 		"claim_id": pgUUID(claim.ID), "lease": s.opts.Lease, "max_events": r.MaxEvents, "max_bytes": r.MaxBytes, "list_only": r.ListOnly,
@@ -98,36 +98,36 @@ func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, er
 	if r.Search != nil {
 		statement = r.Search.statement(s.statements, f, args)
 	}
-	var p poll
+	var seen summaryRow
 	var unclaimed []Candidate
 	err := s.queryClaim(ctx, statement, args, func(rows pgx.Rows) (err error) {
-		if err = p.read(rows, columns{"unclaimed": &unclaimed}); err == nil {
+		if err = seen.read(rows, columns{"unclaimed": &unclaimed}); err == nil {
 			claim.Events, err = s.readEvents(rows)
 		}
 		return err
 	})
 	if err == nil {
-		err = f.check(&p)
+		err = f.check(&seen)
 	}
 	if err != nil {
 		return Claim{}, fmt.Errorf("claiming events: %w", err)
 	}
-	claim.State = p.state()
+	claim.State = seen.state()
 	for _, e := range unclaimed {
 		switch {
 		case e.Fits:
 			claim.Skipped = append(claim.Skipped, e)
 		case e.WaitsFor == ForRelay:
-			claim.MoreNew, p.firstNew = true, min(cmp.Or(p.firstNew, e.Sequence), e.Sequence)
+			claim.MoreNew, seen.firstNew = true, min(cmp.Or(seen.firstNew, e.Sequence), e.Sequence)
 		default:
 			claim.MoreWaiting = true
 		}
 	}
 	if n := len(claim.Events); n > 0 {
-		p.highestClaimed = claim.Events[n-1].Sequence
+		seen.highestClaimed = claim.Events[n-1].Sequence
 	}
 	if _, byID := r.Search.(IDSearch); !byID {
-		f.advance(&p)
+		f.advance(&seen)
 	}
 	return claim, nil
 }

@@ -45,8 +45,8 @@ type position struct {
 	sequence int64
 }
 
-// poll contains what a claim or a scan has seen. A scan sets only the first group of fields.
-type poll struct {
+// summaryRow contains what a claim or a scan has seen. A scan sets only the first group of fields.
+type summaryRow struct {
 	isOwner       bool
 	now           time.Time
 	pauses        []string
@@ -62,42 +62,42 @@ type poll struct {
 	highestClaimed int64
 }
 
-// read reads the first row of a claim or a scan into p and more.
-func (p *poll) read(rows pgx.Rows, more columns) error {
+// read reads the first row of a claim or a scan into seen and more.
+func (seen *summaryRow) read(rows pgx.Rows, more columns) error {
 	if !rows.Next() {
 		return cmp.Or(rows.Err(), pgx.ErrNoRows)
 	}
 	maps.Copy(more, columns{
-		"is_owner": &p.isOwner, "now": &p.now, "pauses": &p.pauses, "first_new": (*zeronull.Int8)(&p.firstNew),
-		"head_lanes": &p.headLanes, "head_times": &p.headTimes, "head_sequences": &p.headSequences,
-		"snapshot": &p.snapshot, "above_xmax": &p.aboveXmax, "last_sequence": &p.lastSequence, "sequence_file": &p.sequenceFile,
+		"is_owner": &seen.isOwner, "now": &seen.now, "pauses": &seen.pauses, "first_new": (*zeronull.Int8)(&seen.firstNew),
+		"head_lanes": &seen.headLanes, "head_times": &seen.headTimes, "head_sequences": &seen.headSequences,
+		"snapshot": &seen.snapshot, "above_xmax": &seen.aboveXmax, "last_sequence": &seen.lastSequence, "sequence_file": &seen.sequenceFile,
 	})
 	return rows.Scan(more.targets(rows)...)
 }
 
-func (p *poll) state() State {
-	state := State{Pauses: p.pauses, DueIn: map[WaitsFor]time.Duration{}}
-	for i, lane := range p.headLanes {
-		state.DueIn[WaitsFor(lane)] = p.headTimes[i].Sub(p.now)
+func (seen *summaryRow) state() State {
+	state := State{Pauses: seen.pauses, DueIn: map[WaitsFor]time.Duration{}}
+	for i, lane := range seen.headLanes {
+		state.DueIn[WaitsFor(lane)] = seen.headTimes[i].Sub(seen.now)
 	}
 	return state
 }
 
 // openXIDs returns the ids of the transactions that may have been open when the snapshot was taken.
-func (p *poll) openXIDs() (xids []uint64) {
-	for field := range strings.FieldsFuncSeq(p.snapshot, func(r rune) bool { return r == ':' || r == ',' }) {
+func (seen *summaryRow) openXIDs() (xids []uint64) {
+	for field := range strings.FieldsFuncSeq(seen.snapshot, func(r rune) bool { return r == ':' || r == ',' }) {
 		xid, _ := strconv.ParseUint(field, 10, 64) // PostgreSQL has written the text
 		xids = append(xids, xid)
 	}
 	xmax := xids[1]
-	for i := range uint64(max(p.aboveXmax, 0)) {
+	for i := range uint64(max(seen.aboveXmax, 0)) {
 		xids = append(xids, xmax+i)
 	}
 	return xids[2:] // without xmin and xmax
 }
 
 // args returns the arguments of a claim or a scan that come from the frontier and from v.
-func (f *Frontier) args(v *Visit) namedArgs {
+func (f *Frontier) args(v *CommonArgs) namedArgs {
 	xids := make([]uint64, 0, len(f.open))
 	for xid := range f.open {
 		xids = append(xids, xid)
@@ -114,49 +114,49 @@ func (f *Frontier) args(v *Visit) namedArgs {
 }
 
 // check returns an error if a claim shows that the frontier is no longer valid.
-func (f *Frontier) check(p *poll) error {
-	wasRestarted := f.sequenceFile != 0 && f.sequenceFile != p.sequenceFile // it may have reached its old value again
+func (f *Frontier) check(seen *summaryRow) error {
+	wasRestarted := f.sequenceFile != 0 && f.sequenceFile != seen.sequenceFile // it may have reached its old value again
 	switch {
-	case !p.isOwner:
+	case !seen.isOwner:
 		return ErrTermOver
-	case wasRestarted || p.lastSequence < f.lastSequence:
-		return fmt.Errorf("%w (the sequence is at %d)", ErrWentBack, p.lastSequence)
-	case p.now.Before(f.floor.time):
-		return fmt.Errorf("%w (the clock, by %s)", ErrWentBack, f.floor.time.Sub(p.now))
+	case wasRestarted || seen.lastSequence < f.lastSequence:
+		return fmt.Errorf("%w (the sequence is at %d)", ErrWentBack, seen.lastSequence)
+	case seen.now.Before(f.floor.time):
+		return fmt.Errorf("%w (the clock, by %s)", ErrWentBack, f.floor.time.Sub(seen.now))
 	}
 	return nil
 }
 
 // advance moves the frontier after a claim.
-func (f *Frontier) advance(p *poll) {
-	if p.aboveXmax <= maxTransactionsAboveXmax {
+func (f *Frontier) advance(seen *summaryRow) {
+	if seen.aboveXmax <= maxTransactionsAboveXmax {
 		open := map[uint64]position{}
-		for _, xid := range p.openXIDs() {
+		for _, xid := range seen.openXIDs() {
 			lowest, isKnown := f.open[xid]
 			if !isKnown {
 				lowest = f.floor
 			}
 			open[xid] = lowest
 		}
-		// p.lastSequence may have been assigned after the snapshot, so it counts only next time. Copied events may have higher numbers.
-		assigned := min(max(f.lastSequence, p.highestClaimed), p.lastSequence)
-		f.open, f.floor, f.lastSequence = open, position{p.now, assigned + 1}, p.lastSequence
+		// seen.lastSequence may have been assigned after the snapshot, so it counts only next time. Copied events may have higher numbers.
+		assigned := min(max(f.lastSequence, seen.highestClaimed), seen.lastSequence)
+		f.open, f.floor, f.lastSequence = open, position{seen.now, assigned + 1}, seen.lastSequence
 		f.nextNew, f.lanes = f.floor.sequence, map[WaitsFor]position{}
 		for _, lane := range Lanes {
-			f.lanes[lane] = position{time: p.now}
+			f.lanes[lane] = position{time: seen.now}
 		}
 	}
-	f.sequenceFile = p.sequenceFile
-	f.moveBack(p)
+	f.sequenceFile = seen.sequenceFile
+	f.moveBack(seen)
 }
 
-// moveBack makes sure that the next claim finds the events that p has seen.
-func (f *Frontier) moveBack(p *poll) {
-	if p.firstNew > 0 {
-		f.nextNew = min(f.nextNew, p.firstNew)
+// moveBack makes sure that the next claim finds the events that seen describes.
+func (f *Frontier) moveBack(seen *summaryRow) {
+	if seen.firstNew > 0 {
+		f.nextNew = min(f.nextNew, seen.firstNew)
 	}
-	for i, name := range p.headLanes {
-		lane, head := WaitsFor(name), position{p.headTimes[i], p.headSequences[i]}
+	for i, name := range seen.headLanes {
+		lane, head := WaitsFor(name), position{seen.headTimes[i], seen.headSequences[i]}
 		if start, ok := f.lanes[lane]; ok && cmp.Or(head.time.Compare(start.time), cmp.Compare(head.sequence, start.sequence)) < 0 {
 			f.lanes[lane] = head
 		}
@@ -164,4 +164,4 @@ func (f *Frontier) moveBack(p *poll) {
 }
 
 // Include moves the frontier back to the events that a scan has found.
-func (f *Frontier) Include(found *Findings) { f.moveBack(&found.poll) }
+func (f *Frontier) Include(found *ScanResult) { f.moveBack(&found.seen) }

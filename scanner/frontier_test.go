@@ -144,7 +144,7 @@ func TestScanFindsEventsBehindTheFrontier(t *testing.T) {
 	o.markAll(nil, published)
 	table.exec(`update outbox.events set status = 'PENDING', published_at = null, finished_at = null, available_at = now() - interval '1 day',
 		waits_for = case sequence when 1 then 'relay' else 'time' end where sequence <= 2`)
-	found, err := o.Scan(t.Context(), &o.request.Visit)
+	found, err := o.Scan(t.Context(), &o.request.CommonArgs)
 	if err != nil || !found.HasNew || found.DueIn[ForTime] > -23*time.Hour || len(found.Parked) > 0 {
 		t.Fatalf("%+v, %v", found, err)
 	}

@@ -141,8 +141,8 @@ func (t *table) ownWith(s *Scanner, term Term) *owner {
 		return ok
 	})
 	return &owner{Scanner: s, tb: t.tb, request: Request{
-		Visit:     Visit{Term: term, ValidFor: time.Minute, LookAhead: 1000 * time.Hour},
-		MaxEvents: 2000, MaxBytes: 1 << 30, AloneAfter: 2, MaxTakeovers: 5,
+		CommonArgs: CommonArgs{Term: term, ValidFor: time.Minute, LookAhead: 1000 * time.Hour},
+		MaxEvents:  2000, MaxBytes: 1 << 30, AloneAfter: 2, MaxTakeovers: 5,
 	}}
 }
 

@@ -44,7 +44,7 @@ func TestTermThatIsOverCanOnlyMarkAsPublished(t *testing.T) {
 	table.insert(1)
 	next := table.own()
 	_, claimErr := old.tryClaim(nil)
-	_, scanErr := old.Scan(t.Context(), &old.request.Visit)
+	_, scanErr := old.Scan(t.Context(), &old.request.CommonArgs)
 	if !errors.Is(claimErr, ErrTermOver) || !errors.Is(scanErr, ErrTermOver) {
 		t.Errorf("the claim returns %v, and the scan %v", claimErr, scanErr)
 	}

@@ -10,28 +10,28 @@ import (
 // maxParked is the maximum number of results of FindParked.
 const maxParked = 1000
 
-// Findings is the result of a scan. Pass it to [Frontier.Include].
-type Findings struct {
+// ScanResult is the result of a scan. Pass it to [Frontier.Include].
+type ScanResult struct {
 	State
 	HasNew bool       // whether there is a new event that can be claimed
 	Parked []WaitsFor // those of ForDestination, ForResume and ForKey for which events wait; FindParked tells more
 
-	poll poll
+	seen summaryRow
 }
 
 // Scan searches all indexes from their start, and claims nothing. It returns ErrTermOver if v.Term is over.
-func (s *Scanner) Scan(ctx context.Context, v *Visit) (*Findings, error) {
-	var found Findings
+func (s *Scanner) Scan(ctx context.Context, v *CommonArgs) (*ScanResult, error) {
+	var found ScanResult
 	err := s.querySlowly(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
-		return found.poll.read(rows, columns{"parked": &found.Parked})
+		return found.seen.read(rows, columns{"parked": &found.Parked})
 	})
-	if err == nil && !found.poll.isOwner {
+	if err == nil && !found.seen.isOwner {
 		err = ErrTermOver
 	}
 	if err != nil {
 		return nil, fmt.Errorf("scanning the outbox: %w", err)
 	}
-	found.State, found.HasNew = found.poll.state(), found.poll.firstNew > 0
+	found.State, found.HasNew = found.seen.state(), found.seen.firstNew > 0
 	return &found, nil
 }
 
