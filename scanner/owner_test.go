@@ -2,10 +2,14 @@ package scanner
 
 import (
 	"errors"
+	"net/url"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -91,6 +95,26 @@ func TestTakeoverEndsTheSessionOfAFrozenOwner(t *testing.T) {
 	if frozen.Ping(t.Context()) == nil {
 		t.Error("the session goes on")
 	}
+}
+
+// Any login can get a lock on the table owner. If the relay tried to end that session, it would get an error at each attempt.
+func TestTakeoverLeavesTheSessionsOfOtherRoles(t *testing.T) {
+	t.Parallel()
+	table := tableIn(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL) // because roles belong to the whole server
+	table.exec(`create role relay login password 'secret' in role pg_read_all_stats; grant usage on schema outbox to relay;
+		grant all on all tables in schema outbox to relay; grant all on all sequences in schema outbox to relay`)
+	table.own()
+	stranger := table.connect("begin", "lock outbox.owner in row share mode")
+	relayURL, err := url.Parse(table.url)
+	check(t, err)
+	relayURL.User = url.UserPassword("relay", "secret")
+	table.url = relayURL.String()
+	table.pool, err = pgxpool.New(t.Context(), table.url)
+	check(t, err)
+	t.Cleanup(table.pool.Close)
+	table.connect("begin", "select from outbox.owner for share") // the frozen owner
+	table.own()
+	check(t, stranger.Ping(t.Context()))
 }
 
 func TestExpiredLeaseIsClaimedAgain(t *testing.T) {
