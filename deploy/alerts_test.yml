@@ -192,10 +192,10 @@ tests:
           - exp_labels: {severity: page, instance: r, outbox: not_migrated}
             exp_annotations: {summary: "not_migrated: r could not relay its events for two minutes"}
 
-  - name: one of many outboxes has not tried RabbitMQ, because its database has never answered
+  - name: of many outboxes, one lacks its database and another its RabbitMQ
     interval: 1m
     input_series:
-      - {series: 'outbox_broker_connected{instance="r", outbox="no_database"}', values: '0x10'}
+      - {series: 'outbox_broker_connected{instance="r", outbox="no_database"}', values: '1x10'}
       - {series: 'outbox_broker_connected{instance="r", outbox="no_broker"}', values: '0x10'}
       - {series: 'outbox_oldest_pending_age_seconds{instance="r", outbox="no_broker"}', values: '0x10'}
     alert_rule_test:

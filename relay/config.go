@@ -1,201 +1,203 @@
 package relay
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"log/slog"
 	"math"
+	"reflect"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// None is the value of [Config.Retention] or [Config.Grace] that means no time at all, because 0 means the default.
-const None time.Duration = -1
-
-// UnroutablePolicy says what happens to an event if no queue is bound for it.
-type UnroutablePolicy string
-
-// The values of [Config.Unroutable].
-const (
-	UnroutableRetry  UnroutablePolicy = "retry"  // the event becomes FAILED, and is tried again
-	UnroutableDead   UnroutablePolicy = "dead"   // the event becomes DEAD at once
-	UnroutableAccept UnroutablePolicy = "accept" // the event becomes PUBLISHED, although no queue has it
-)
-
-// Config contains the settings of a relay. Database is required, and either AMQPURLs or ReadAMQPURLs. For all other fields the zero value
-// means the default, which is that of `outbox-relay run`. Log lines name a setting by its flag, such as --scan-interval for ScanInterval.
+// Config contains the settings for an outbox, or for all outboxes that match a pattern. Get it from [NewConfig], and change its fields.
+//
+// The tags define the flags of `outbox-relay run`. Errors and log lines name a setting by its flag, such as scan-interval.
 type Config struct {
-	// Database says how to connect to PostgreSQL. Get it from [pgxpool.ParseConfig], or from the method Config of your pool. The relay copies
-	// it and opens connections of its own, because it changes their settings, such as synchronous_commit.
-	//
-	// The relay calls BeforeConnect, ConnConfig.DialFunc and ConnConfig.AfterConnect. It ignores the pool's other hooks, its minimum size and
-	// the tracer. So a statement that each connection needs, such as SET ROLE, belongs in ConnConfig.AfterConnect.
-	Database *pgxpool.Config
+	// Name is required if a relay has several Configs (see [OutboxName]). Consumers may store it, so it should not change.
+	Name string `kong:"-"`
+	// Database says how to connect to PostgreSQL. The relay copies it and opens connections of its own, because it changes their settings.
+	// Configs with the same pointer share these connections. The relay calls BeforeConnect, ConnConfig.DialFunc and ConnConfig.AfterConnect,
+	// but neither the pool's other hooks nor the tracer. So a statement such as SET ROLE belongs in ConnConfig.AfterConnect.
+	Database *pgxpool.Config `kong:"-"`
 	// Listen says how to connect directly to PostgreSQL, for LISTEN. Set it if Database leads to a pooler in transaction mode.
-	Listen *pgxpool.Config
-	// Schema contains the outbox's tables. The default is "outbox". With a pattern such as "tenant_*", the relay serves each schema that
-	// matches, and looks for new ones at each scan interval.
-	Schema string
-	// Outboxes, if set, lists the outboxes to serve. The other fields are then their defaults.
-	Outboxes []Outbox
+	Listen *pgxpool.Config `kong:"-"`
+	// Schema contains the outbox's tables. With a pattern such as "tenant_*", the relay serves each schema that matches, and looks for new
+	// ones at each scan interval. If several Configs of a database match a schema, one without a pattern serves it, or else the first.
+	Schema string `kong:"-"`
+	// ReadAMQPURLs returns the URLs of the RabbitMQ nodes. Any goroutine may call it before an attempt to connect, so a password can change.
+	ReadAMQPURLs func() ([]string, error) `kong:"-"`
 
-	// AMQPURLs are the URLs of the RabbitMQ nodes, which are tried in turn.
-	AMQPURLs []string
-	// ReadAMQPURLs replaces AMQPURLs if a password can change. New calls it, and later any goroutine before each attempt to connect.
-	ReadAMQPURLs func() ([]string, error)
-	// PEM files for amqps URLs: the authorities to trust (by default the system's), the client's certificate, and its private key.
-	AMQPCAFile, AMQPCertFile, AMQPKeyFile string
+	AMQPCAFile       string   `name:"amqp-ca-file" env:"OUTBOX_AMQP_CA_FILE" placeholder:"FILE" group:"RabbitMQ:" help:"PEM file with the certificate authorities to trust for amqps. If empty, the system's are used."`
+	AMQPCertFile     string   `name:"amqp-cert-file" env:"OUTBOX_AMQP_CERT_FILE" placeholder:"FILE" group:"RabbitMQ:" help:"PEM file with the client certificate for amqps."`
+	AMQPKeyFile      string   `name:"amqp-key-file" env:"OUTBOX_AMQP_KEY_FILE" placeholder:"FILE" group:"RabbitMQ:" help:"PEM file with the private key of the client certificate."`
+	Exchange         string   `name:"exchange" env:"OUTBOX_EXCHANGE" default:"outbox" placeholder:"NAME" group:"RabbitMQ:" help:"Exchange to which the relay publishes events, unless an event names another one."`
+	ExchangeType     string   `name:"exchange-type" env:"OUTBOX_EXCHANGE_TYPE" default:"topic" placeholder:"TYPE" group:"RabbitMQ:" help:"Type of the exchange: direct, topic, fanout, headers, or x-... of a plugin. The relay creates the exchange if it is missing, unless the type is empty."`
+	RoutingKey       string   `name:"routing-key" env:"OUTBOX_ROUTING_KEY" default:"{{.EventType}}" placeholder:"TEMPLATE" group:"RabbitMQ:" help:"Go template for the routing key, unless an event has its own. An event has the fields EventType, AggregateType, AggregateID, ID, Sequence and Outbox."`
+	Unroutable       string   `name:"unroutable" env:"OUTBOX_UNROUTABLE" default:"retry" placeholder:"POLICY" group:"RabbitMQ:" help:"What to do with an event if no queue is bound for it: retry, dead (do not retry), or accept (mark it as PUBLISHED). The column mandatory of an event takes precedence."`
+	DelayedExchanges []string `name:"delayed-exchanges" env:"OUTBOX_DELAYED_EXCHANGES" type:"names" placeholder:"NAME,..." group:"RabbitMQ:" help:"Exchanges of the type x-delayed-message, separated by commas. An event with the header x-delay is PUBLISHED although such an exchange returns it."`
 
-	Exchange            string // for events that name no exchange; default "outbox"
-	ExchangeType        string // direct, topic, fanout, headers, or x-... of a plugin; default topic
-	SkipExchangeDeclare bool   // do not create Exchange, which then has to exist
-	UseDefaultExchange  bool   // publish to AMQP's exchange "" instead of Exchange, so that the routing key names a queue
-	// RoutingKey is the Go template of the routing key for events that have none. It can use EventType, AggregateType, AggregateID, ID,
-	// Sequence and Outbox. The default is "{{.EventType}}".
-	RoutingKey string
-	// DelayedExchanges names the exchanges of the type x-delayed-message. An event with the header x-delay is PUBLISHED although one of them
-	// returns it.
-	DelayedExchanges []string
+	Wake           string        `name:"wake" env:"OUTBOX_WAKE" default:"notify" placeholder:"HOW" help:"How the relay learns of new events. notify: PostgreSQL notifies it; none: only regular scans of the table find them."`
+	ScanInterval   time.Duration `name:"scan-interval" env:"OUTBOX_SCAN_INTERVAL" default:"5s" placeholder:"DURATION" help:"Time between two scans of the table, which find events whose notification was lost."`
+	BatchSize      int           `name:"batch-size" env:"OUTBOX_BATCH_SIZE" default:"500" placeholder:"EVENTS" help:"Maximum number of events that the relay takes from the table at once, 1 to 10000."`
+	MaxEventBytes  int           `name:"max-event-bytes" env:"OUTBOX_MAX_EVENT_BYTES" default:"16777216" placeholder:"BYTES" help:"Maximum size of the payload, headers and properties of an event. A larger event becomes DEAD without being read. If you raise it, give the relay more memory."`
+	Lease          time.Duration `name:"lease" env:"OUTBOX_LEASE" default:"1m" placeholder:"DURATION" help:"Time after which the claim of an event expires, so that it can be claimed again. A takeover by another relay does not wait for it. Must be longer than --confirm-timeout."`
+	MaxAttempts    int           `name:"max-attempts" env:"OUTBOX_MAX_ATTEMPTS" default:"20" placeholder:"N" help:"Number of failed attempts after which an event is DEAD, so that the relay does not try it again."`
+	AfterDead      string        `name:"after-dead" env:"OUTBOX_AFTER_DEAD" default:"wait" placeholder:"HOW" help:"What happens to later events with the same ordering key when an event is DEAD. wait: they wait until somebody redelivers or discards it; continue: they are sent."`
+	BackoffBase    time.Duration `name:"backoff-base" env:"OUTBOX_BACKOFF_BASE" default:"1s" placeholder:"DURATION" help:"Wait before the first retry, with jitter. The wait doubles with each further attempt, at most ten times."`
+	BackoffMax     time.Duration `name:"backoff-max" env:"OUTBOX_BACKOFF_MAX" default:"17m" placeholder:"DURATION" help:"Longest wait between two attempts."`
+	ConfirmTimeout time.Duration `name:"confirm-timeout" env:"OUTBOX_CONFIRM_TIMEOUT" default:"30s" placeholder:"DURATION" help:"How long to wait for RabbitMQ to confirm an event."`
+	Retention      time.Duration `name:"retention" env:"OUTBOX_RETENTION" default:"72h" placeholder:"DURATION" help:"How long to keep PUBLISHED events; 0 deletes them within seconds."`
+	Grace          time.Duration `name:"grace" env:"OUTBOX_GRACE" default:"20s" placeholder:"DURATION" help:"Maximum time that the relay still runs when it is to stop, to wait for outstanding confirms and to mark their events."`
+}
 
-	Unroutable        UnroutablePolicy // default UnroutableRetry
-	PollOnly          bool             // do without notifications, so that only scans find events (--wake=none)
-	ContinueAfterDead bool             // publish events although an earlier one with the same ordering key is DEAD
-	ScanInterval      time.Duration    // time between scans for events whose notification was lost; at least 10 ms, default 5 s
-	BatchSize         int              // maximum number of events in one claim; at most 10,000, default 500
-	MaxEventBytes     int              // a larger event (payload, headers, properties) becomes DEAD without being read; at most 512 MiB, default 16 MiB
-	Lease             time.Duration    // time after which a claim has expired; above ConfirmTimeout, default 1 min
-	MaxAttempts       int              // number of failed attempts after which an event is DEAD; default 20
-	BackoffBase       time.Duration    // wait before the first retry, which doubles with each attempt; default 1 s
-	BackoffMax        time.Duration    // longest wait between two attempts; default 17 min
-	ConfirmTimeout    time.Duration    // how long to wait for RabbitMQ's confirm; default 30 s
-	Retention         time.Duration    // how long to keep PUBLISHED events, or None; default 72 h
-	Grace             time.Duration    // how long Run may finish events in flight after its context is done, or None; default 20 s
+// NewConfig returns the default settings for the outbox in the schema "outbox". Get database from [pgxpool.ParseConfig], or from the method
+// Config of your pool. amqpURLs are the URLs of the RabbitMQ nodes, which are tried in turn.
+func NewConfig(database *pgxpool.Config, amqpURLs ...string) Config {
+	var c Config
+	for field, value := range reflect.ValueOf(&c).Elem().Fields() {
+		text := field.Tag.Get("default")
+		switch target := value.Addr().Interface().(type) {
+		case *string:
+			*target = text
+		case *int:
+			*target, _ = strconv.Atoi(text)
+		case *time.Duration:
+			*target, _ = time.ParseDuration(text)
+		}
+	}
+	c.Database, c.Schema, c.ReadAMQPURLs = database, "outbox", func() ([]string, error) { return amqpURLs, nil }
+	return c
+}
 
-	// Instance is the relay's name in `outbox-relay status` and in the timelines of events: up to 41 printable ASCII characters. No two
-	// relays of an outbox may share it. The default consists of the host's name, the process id and random letters.
-	Instance string
-	// Logger receives the log. The default is [slog.Default].
-	Logger *slog.Logger
-	// Registerer has the relay's metrics while Run runs. If it is nil, they are registered nowhere. Relays that share a registry need
-	// different labels: see [prometheus.WrapRegistererWith].
-	Registerer prometheus.Registerer
+// OutboxName returns the name of the outbox in a schema, for messages, log lines and metrics. configName and configSchema are the fields of
+// its [Config]. If that has no name, the outbox is named like the schema. A Config "eu" with a pattern gives names like "eu.tenant_7".
+func OutboxName(configName, configSchema, schema string) string {
+	switch {
+	case configName == "":
+		return schema
+	case sql.IsPattern(configSchema):
+		return configName + "." + schema
+	}
+	return configName
+}
 
-	// OnStart, if set, is called once by the goroutine of Run, after the first attempt to reach the database, even if the database is down.
-	// It is not called if this attempt makes Run return. Use it to tell a service manager that the start has not failed. With many
-	// outboxes it is called at once.
-	OnStart func()
-	// Trace, if set, is called for each attempt to publish an event, after its outcome was saved, by one goroutine for each outbox. It must not
-	// block, nor change or keep the event. It returns the id of the attempt's trace, for exemplars in the metrics, or "".
-	Trace func(event.Attempt) (traceID string)
+// Problem describes a setting with a wrong value.
+type Problem struct {
+	Index   int    // of the Config
+	Setting string // the name of its flag, such as scan-interval
+	Value   any    // may contain a password
+	Reason  string // such as "must be at least 10ms"
 }
 
 // minScanInterval is the lowest value of Config.ScanInterval.
 const minScanInterval = 10 * time.Millisecond
 
-// setDefaults replaces zero values by the defaults.
-func (c *Config) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, "outbox")
-	if !c.UseDefaultExchange {
-		c.Exchange = cmp.Or(c.Exchange, "outbox")
+var validName = regexp.MustCompile(`^[\w-]{1,63}$`)
+
+// Check returns the problems for which [New] would reject configs. It reads the files that they name, but opens no connection.
+func Check(configs ...Config) []Problem {
+	var k checker
+	for i := range configs {
+		c := &configs[i]
+		k.index = i
+		k.require(validName.MatchString(c.Name) || c.Name == "" && len(configs) == 1, "name", c.Name,
+			"must consist of 1 to 63 letters, digits, _ and -")
+		k.require(c.Database != nil && c.Database.ConnConfig != nil, "database-url", "", "must come from pgxpool.ParseConfig")
+		k.require(c.Listen == nil || c.Listen.ConnConfig != nil, "listen-url", "", "must come from pgxpool.ParseConfig")
+		k.requireNoError(sql.CheckSchemaName(c.Schema), "schema", c.Schema)
+		for _, earlier := range configs[:i] {
+			k.require(earlier.Name != c.Name, "name", c.Name, "an earlier outbox has the same name")
+			if c.Database != nil && earlier.Database == c.Database {
+				k.require(earlier.Schema != c.Schema, "name", c.Name, "outbox %q has the same database and schema", earlier.Name)
+				k.require(earlier.Listen == c.Listen && earlier.Wake == c.Wake, "name", c.Name,
+					"listen-url and wake must be the same as for outbox %q, because outboxes of one database share their connections", earlier.Name)
+			}
+		}
+		k.checkBroker(c)
+		k.checkDispatcher(c)
+		k.require(i < len(configs)-1 || k.usesTLS || c.AMQPCAFile+c.AMQPCertFile+c.AMQPKeyFile == "", "amqp-url", "amqp://...",
+			"has no amqps:// URL, so the files for TLS would not be used")
 	}
-	if c.declaresExchange() {
-		c.ExchangeType = cmp.Or(c.ExchangeType, "topic")
-	}
-	c.RoutingKey = cmp.Or(c.RoutingKey, "{{.EventType}}")
-	c.Unroutable = cmp.Or(c.Unroutable, UnroutableRetry)
-	c.ScanInterval = cmp.Or(c.ScanInterval, 5*time.Second)
-	c.BatchSize = cmp.Or(c.BatchSize, 500)
-	c.MaxEventBytes = cmp.Or(c.MaxEventBytes, 16<<20)
-	c.Lease = cmp.Or(c.Lease, time.Minute)
-	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
-	c.BackoffBase = cmp.Or(c.BackoffBase, time.Second)
-	c.BackoffMax = cmp.Or(c.BackoffMax, 17*time.Minute)
-	c.ConfirmTimeout = cmp.Or(c.ConfirmTimeout, 30*time.Second)
-	c.Retention = cmp.Or(c.Retention, 72*time.Hour)
-	c.Grace = cmp.Or(c.Grace, 20*time.Second)
-	c.Instance = cmp.Or(c.Instance, connection.InstanceName(true))
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	return k.problems
 }
 
-func (c *Config) declaresExchange() bool { return !c.UseDefaultExchange && !c.SkipExchangeDeclare }
+// checker collects problems.
+type checker struct {
+	index    int  // of the Config that is being checked
+	usesTLS  bool // whether there was an amqps URL
+	problems []Problem
+}
 
-// validate returns an error that names each field with a wrong value. Call setDefaults first.
-func (c *Config) validate() error {
-	var problems []error
-	require := func(ok bool, format string, args ...any) {
-		if !ok {
-			problems = append(problems, fmt.Errorf(format, args...))
-		}
+func (k *checker) require(ok bool, setting string, value any, reason string, args ...any) {
+	if !ok {
+		k.problems = append(k.problems, Problem{k.index, setting, value, fmt.Sprintf(reason, args...)})
 	}
-	require(c.Database != nil && c.Database.ConnConfig != nil, "Database is required, and must come from pgxpool.ParseConfig")
-	require(c.Listen == nil || c.Listen.ConnConfig != nil, "Listen must come from pgxpool.ParseConfig")
-	schemaErr := sql.CheckSchemaName(c.Schema)
-	require(schemaErr == nil, "Schema is %q: %v", c.Schema, schemaErr)
+}
 
-	require((len(c.AMQPURLs) == 0) != (c.ReadAMQPURLs == nil), "AMQPURLs or ReadAMQPURLs is required, but not both")
-	hasTLS := false
-	for i, url := range c.AMQPURLs {
+func (k *checker) requireNoError(err error, setting string, value any) {
+	k.require(err == nil, setting, value, "%v", err)
+}
+
+func (k *checker) checkBroker(c *Config) {
+	var urls []string
+	if c.ReadAMQPURLs != nil {
+		var err error
+		urls, err = c.ReadAMQPURLs()
+		k.requireNoError(err, "amqp-url", "")
+	}
+	k.require(len(urls) > 0, "amqp-url", "", "must name at least one amqp:// or amqps:// URL")
+	for _, url := range urls {
 		uri, err := connection.ParseAMQPURL(url)
-		require(err == nil, "AMQPURLs[%d]: %w", i, err)
-		hasTLS = hasTLS || uri.Scheme == "amqps"
+		k.requireNoError(err, "amqp-url", url)
+		k.usesTLS = k.usesTLS || uri.Scheme == "amqps"
 	}
-	require(hasTLS || len(c.AMQPURLs) == 0 || c.AMQPCAFile+c.AMQPCertFile+c.AMQPKeyFile == "",
-		"AMQPURLs has no amqps:// URL, so the files for TLS would not be used")
-	require(len(c.Exchange) <= 255, "Exchange must have at most 255 bytes, not %d", len(c.Exchange))
-	require(!c.UseDefaultExchange || c.Exchange == "", "Exchange must be empty with UseDefaultExchange")
-	require(c.declaresExchange() || c.ExchangeType == "", "ExchangeType must be empty with UseDefaultExchange or SkipExchangeDeclare")
-	require(slices.Contains([]string{"", "direct", "topic", "fanout", "headers"}, c.ExchangeType) || strings.HasPrefix(c.ExchangeType, "x-"),
-		"ExchangeType is %q: must be direct, topic, fanout, headers, or x-... of a plugin", c.ExchangeType)
-	err := publisher.CheckRoutingKey(c.RoutingKey)
-	require(err == nil, "RoutingKey: %w", err)
-	require(!slices.Contains(c.DelayedExchanges, ""), "DelayedExchanges must not contain an empty name")
-	require(slices.Contains([]UnroutablePolicy{UnroutableRetry, UnroutableDead, UnroutableAccept}, c.Unroutable),
-		"Unroutable is %q: must be retry, dead or accept", c.Unroutable)
-
-	require(c.ScanInterval >= minScanInterval, "ScanInterval is %s: must be at least %s", c.ScanInterval, minScanInterval)
-	require(c.BatchSize >= 1 && c.BatchSize <= 10_000, "BatchSize is %d: must be 1 to 10000", c.BatchSize)
-	require(c.MaxEventBytes >= 1 && c.MaxEventBytes <= 512<<20, "MaxEventBytes is %d: must be 1 to %d", c.MaxEventBytes, 512<<20)
-	require(c.Lease > c.ConfirmTimeout, "Lease is %s: must be longer than ConfirmTimeout, which is %s", c.Lease, c.ConfirmTimeout)
-	require(c.MaxAttempts >= 1 && c.MaxAttempts <= math.MaxInt32, "MaxAttempts is %d: must be 1 to %d", c.MaxAttempts, math.MaxInt32)
-	require(c.BackoffBase >= time.Millisecond, "BackoffBase is %s: must be at least 1ms", c.BackoffBase)
-	require(c.BackoffMax >= c.BackoffBase, "BackoffMax is %s: must not be shorter than BackoffBase, which is %s", c.BackoffMax, c.BackoffBase)
-	require(c.ConfirmTimeout >= time.Millisecond, "ConfirmTimeout is %s: must be at least 1ms", c.ConfirmTimeout)
-	require(c.Retention >= None, "Retention is %s: must be positive or None", c.Retention)
-	require(c.Grace >= None, "Grace is %s: must be positive or None", c.Grace)
-	require(len(c.Instance) <= connection.MaxInstanceLength && c.Instance == connection.PrintableASCII(c.Instance),
-		"Instance is %q: must be at most %d printable ASCII characters", c.Instance, connection.MaxInstanceLength)
-	return errors.Join(problems...)
+	k.require(len(c.Exchange) <= 255, "exchange", c.Exchange, "must have at most 255 bytes (AMQP), not %d", len(c.Exchange))
+	k.require(slices.Contains([]string{"", "direct", "topic", "fanout", "headers"}, c.ExchangeType) || strings.HasPrefix(c.ExchangeType, "x-"),
+		"exchange-type", c.ExchangeType, "must be direct, topic, fanout, headers, x-... or empty (not declared)")
+	k.require(c.Exchange != "" || c.ExchangeType == "", "exchange-type", c.ExchangeType,
+		"must be empty when --exchange is: AMQP's default exchange can't be declared")
+	k.requireNoError(publisher.CheckRoutingKey(c.RoutingKey), "routing-key", c.RoutingKey)
+	k.require(!slices.Contains(c.DelayedExchanges, ""), "delayed-exchanges", c.DelayedExchanges, "must not contain an empty name")
+	k.require(slices.Contains([]string{"retry", "dead", "accept"}, c.Unroutable), "unroutable", c.Unroutable, "must be retry, dead or accept")
+	if len(k.problems) == 0 { // then only the files for TLS can be wrong
+		_, err := publisher.New(c.publisherOptions())
+		k.requireNoError(err, "amqp-url", strings.Join(urls, ","))
+	}
 }
 
-// readAMQPURLs returns the current URLs of RabbitMQ, at least one.
-func (c *Config) readAMQPURLs() ([]string, error) {
-	if c.ReadAMQPURLs == nil {
-		return c.AMQPURLs, nil
+func (k *checker) checkDispatcher(c *Config) {
+	atLeast := func(setting string, value, least time.Duration) {
+		k.require(value >= least, setting, value, "must be at least %s", least)
 	}
-	urls, err := c.ReadAMQPURLs()
-	if err != nil {
-		return nil, err
+	upTo := func(setting string, value, most int) {
+		k.require(value >= 1 && value <= most, setting, value, "must be 1 to %d", most)
 	}
-	if len(urls) == 0 {
-		return nil, errors.New("there is no URL")
-	}
-	for i, url := range urls {
-		if _, err := connection.ParseAMQPURL(url); err != nil {
-			return nil, fmt.Errorf("URL number %d: %w", i+1, err)
-		}
-	}
-	return urls, nil
+	k.require(c.Wake == "notify" || c.Wake == "none", "wake", c.Wake, "must be notify or none")
+	k.require(c.AfterDead == "wait" || c.AfterDead == "continue", "after-dead", c.AfterDead, "must be wait or continue")
+	atLeast("scan-interval", c.ScanInterval, minScanInterval)
+	upTo("batch-size", c.BatchSize, 10_000)
+	upTo("max-event-bytes", c.MaxEventBytes, 512<<20)
+	upTo("max-attempts", c.MaxAttempts, math.MaxInt32) // the number of attempts is saved as an integer in SQL
+	atLeast("confirm-timeout", c.ConfirmTimeout, time.Millisecond)
+	atLeast("backoff-base", c.BackoffBase, time.Millisecond)
+	atLeast("retention", c.Retention, 0)
+	atLeast("grace", c.Grace, 0)
+	k.require(c.Lease > c.ConfirmTimeout, "lease", c.Lease,
+		"must be longer than --confirm-timeout, which is %s: otherwise claims expire while RabbitMQ may still confirm their events", c.ConfirmTimeout)
+	k.require(c.BackoffMax >= c.BackoffBase, "backoff-max", c.BackoffMax, "must not be shorter than --backoff-base, which is %s", c.BackoffBase)
 }
 
-// componentLogger returns a logger that adds the name of a component to each line.
-func (c *Config) componentLogger(name string) *slog.Logger { return c.Logger.With("component", name) }
+func (c *Config) publisherOptions() publisher.Options {
+	return publisher.Options{
+		URLs: c.ReadAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile, ConfirmTimeout: c.ConfirmTimeout,
+		Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey, DelayedExchanges: slices.Clone(c.DelayedExchanges),
+	}
+}

@@ -3,10 +3,9 @@ package relay_test
 import (
 	"fmt"
 	"reflect"
-	"regexp"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -16,45 +15,45 @@ import (
 
 func TestDefaultsAreThoseOfTheCommand(t *testing.T) {
 	var settings config.Settings
-	parser, err := config.NewLoader(func(string) (string, bool) { return "", false }).Parser(&settings)
-	if err == nil {
-		_, err = parser.Parse(nil)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	var c, other relay.Config
-	relay.SetDefaults(&c)
-	for field, value := range reflect.ValueOf(c).Fields() {
-		flag := reflect.ValueOf(settings).FieldByName(field.Name)
-		isRequired := field.Name == "Database" || field.Name == "AMQPURLs"
-		if flag.IsValid() && !isRequired && fmt.Sprint(value) != fmt.Sprint(flag) {
-			t.Errorf("%s is %v, but its flag %v", field.Name, value, flag)
-		}
-	}
-	if relay.SetDefaults(&other); c.Instance == other.Instance {
-		t.Errorf("two relays have the name %s", c.Instance)
+	must(must(config.NewLoader(func(string) (string, bool) { return "", false }).Parser(&settings)).Parse(nil))
+	want := settings.Configs[0]
+	got := relay.NewConfig(want.Database)
+	got.ReadAMQPURLs, want.ReadAMQPURLs = nil, nil
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }
 
-func TestErrorNamesEachWrongField(t *testing.T) {
-	long := strings.Repeat("x", 256)
-	wrong := relay.Config{
-		Database: &pgxpool.Config{}, Listen: &pgxpool.Config{}, Schema: long, AMQPURLs: []string{"amqp://user:12/secret@host"},
-		Exchange: long, ExchangeType: "round", RoutingKey: "{{.Typo}}", DelayedExchanges: []string{""}, Unroutable: "drop",
-		ScanInterval: 5, BatchSize: -1, Lease: 1, MaxAttempts: -1, BackoffBase: 2, BackoffMax: 1, ConfirmTimeout: 30,
-		Retention: -time.Hour, Grace: -time.Hour, Instance: "Zürich",
-	}
-	_, err := relay.New(wrong)
-	if err == nil || strings.Contains(err.Error(), "secret") {
-		t.Fatal(err)
-	}
-	for field, value := range reflect.ValueOf(wrong).Fields() {
-		if !value.IsZero() && !regexp.MustCompile(`(: |\n)`+field.Name+`\b`).MatchString(err.Error()) {
-			t.Errorf("%s is missing in\n%v", field.Name, err)
+// The tests of internal/config cover the values that flags can have.
+func TestNewNamesEachWrongSetting(t *testing.T) {
+	c := relay.NewConfig(&pgxpool.Config{}, "amqp://user:12/secret@host")
+	c.Listen, c.DelayedExchanges, c.BatchSize = &pgxpool.Config{}, []string{""}, 0
+	_, err := relay.New(relay.Options{}, c)
+	for _, setting := range []string{"database-url", "listen-url", "amqp-url", "delayed-exchanges", "batch-size"} {
+		if text := fmt.Sprint(err); !strings.Contains(text, ": "+setting+": ") || strings.Contains(text, "secret") {
+			t.Errorf("want %s and no password in\n%s", setting, text)
 		}
 	}
-	if _, err := relay.New(relay.Config{}); strings.Count(fmt.Sprint(err), "is required") != 2 {
-		t.Errorf("without Database and AMQPURLs: %v", err)
+	good := relay.NewConfig(must(pgxpool.ParseConfig("")), "amqp://host")
+	if _, err := relay.New(relay.Options{Instance: "Zürich"}, good); err == nil {
+		t.Error("an Instance that is not ASCII is accepted")
+	}
+	for _, configs := range [][]relay.Config{nil, {{}}} {
+		if _, err := relay.New(relay.Options{}, configs...); err == nil {
+			t.Errorf("%v is accepted", configs)
+		}
+	}
+
+	var list []relay.Config
+	for _, nameAndSchema := range [][2]string{{"a", "a"}, {"a", "b"}, {"c", "a"}, {"d.d", "d"}, {"", "e"}, {"f", "pg_f"}, {"g", "g"}} {
+		good.Name, good.Schema = nameAndSchema[0], nameAndSchema[1]
+		list = append(list, good)
+	}
+	var wrong []int
+	for _, p := range relay.Check(list...) {
+		wrong = append(wrong, p.Index)
+	}
+	if !slices.Equal(wrong, []int{1, 2, 3, 4, 5}) {
+		t.Errorf("the wrong Configs of the list are %v", wrong)
 	}
 }

@@ -3,12 +3,15 @@ package relay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/periodic"
@@ -17,72 +20,106 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
+// staggerInterval is the time between the starts of two outboxes. Their scans keep this distance, so they do not all need a connection at
+// the same moment.
+const staggerInterval = 25 * time.Millisecond
+
+var errSchemaGone = errors.New("the schema was dropped or renamed")
+
 // database contains the connections that the outboxes of one database share.
 type database struct {
 	entries                  []*entry
 	poolConfig, listenConfig *pgxpool.Config // listenConfig is nil if the listener uses poolConfig
 
 	pool           *scanner.Database
-	listener       *listener.Listener // nil with Config.PollOnly
+	listener       *listener.Listener // nil with --wake=none
 	startListening func()             // called when an outbox has been found, so that an outage at the start is not logged twice
+	running        errgroup.Group     // a goroutine for each outbox
 }
 
-// groupByDatabase returns the databases of entries, with copies of their configurations.
-func groupByDatabase(entries []*entry) (databases []*database) {
-	for _, e := range entries {
-		if i := slices.IndexFunc(databases, func(d *database) bool { return d.entries[0].sharesDatabase(e) }); i >= 0 {
-			databases[i].entries = append(databases[i].entries, e)
-			continue
-		}
-		applicationName := sql.ApplicationName(e.Schema, e.Instance)
-		if e.hasManyOutboxes() {
-			applicationName = sql.ApplicationName("*", e.Instance)
-		}
-		d := &database{entries: []*entry{e}, poolConfig: connection.ForRelay(e.Database, applicationName)}
-		connection.KeepBetweenScans(d.poolConfig, e.ScanInterval)
-		if e.Listen != nil {
-			d.listenConfig = connection.ForRelay(e.Listen, applicationName)
-		}
-		databases = append(databases, d)
+// addToDatabase adds an entry to its database. If it is the first, its configuration of the connections is copied.
+func (r *Relay) addToDatabase(e *entry) {
+	if i := slices.IndexFunc(r.databases, func(d *database) bool { return d.entries[0].Database == e.Database }); i >= 0 {
+		e.db = r.databases[i]
+		e.db.entries = append(e.db.entries, e)
+		return
 	}
-	return databases
+	applicationName := sql.ApplicationName("*", r.options.Instance)
+	if r.isSingle {
+		applicationName = sql.ApplicationName(e.Schema, r.options.Instance)
+	}
+	e.db = &database{entries: []*entry{e}, poolConfig: connection.ForRelay(e.Database, applicationName)}
+	connection.KeepBetweenScans(e.db.poolConfig, e.ScanInterval)
+	if e.Listen != nil {
+		e.db.listenConfig = connection.ForRelay(e.Listen, applicationName)
+		connection.FollowPrimary(e.db.listenConfig) // needs no Check, because the listener's pings find a dead connection
+	}
+	r.databases = append(r.databases, e.db)
 }
 
-// withConnections creates the pool and the listener, prepares the connections to RabbitMQ, calls serve, and closes them. They stay open after ctx is done, because the last events
-// have to be marked.
-func (d *database) withConnections(ctx context.Context, serve func() error) (err error) {
-	c := d.entries[0]
+// serveDatabase serves the entries of a database until ctx is done. The connections stay open until the last events are marked.
+func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 	primary := connection.FollowPrimary(d.poolConfig)
-	if d.listenConfig != nil {
-		connection.FollowPrimary(d.listenConfig) // needs no Check, because the listener's pings find a dead connection
-	}
-	d.pool, err = scanner.OpenDatabase(ctx, d.poolConfig, c.Listen != nil)
-	if err != nil {
+	if d.pool, err = scanner.OpenDatabase(ctx, d.poolConfig, d.listenConfig != nil); err != nil {
 		return err
 	}
 	defer d.pool.Close()
-	var goroutines sync.WaitGroup
-	defer goroutines.Wait()
-	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	goroutines.Go(func() { periodic.Run(ctx, periodic.EachSecond(primary.Check)) })
-	for _, e := range d.entries {
-		e.connect = sync.OnceFunc(func() { goroutines.Go(func() { _ = e.publisher.Run(ctx) }) })
-	}
-	if !c.PollOnly {
-		log := c.componentLogger("listener")
-		if conn := d.poolConfig.ConnConfig; c.hasManyOutboxes() {
-			log = log.With("database", fmt.Sprintf("%s:%d/%s", conn.Host, conn.Port, conn.Database))
-		}
+	var connections sync.WaitGroup
+	defer connections.Wait()
+	connectionsCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
+	connections.Go(func() { periodic.Run(connectionsCtx, periodic.EachSecond(primary.Check)) })
+	if c := d.poolConfig.ConnConfig; d.entries[0].Wake == "notify" {
 		d.listener = listener.New(listener.Options{
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {
 				return connection.Open(ctx, cmp.Or(d.listenConfig, d.poolConfig))
 			},
-			UseConn: d.pool.Use, Logger: log,
+			UseConn: d.pool.Use, Logger: r.logger("database", fmt.Sprintf("%s:%d/%s", c.Host, c.Port, c.Database)).With("component", "listener"),
 		})
-		d.startListening = sync.OnceFunc(func() { goroutines.Go(func() { d.listener.Run(ctx) }) })
+		d.startListening = sync.OnceFunc(func() { connections.Go(func() { d.listener.Run(connectionsCtx) }) })
 	}
-	return serve()
+	for _, e := range d.entries {
+		connections.Go(func() { _ = e.publisher.Run(connectionsCtx) })
+		r.startOutbox(ctx, e, e.Schema, time.Duration(e.index)*staggerInterval)
+	}
+	return d.running.Wait()
+}
+
+// searchSchemas starts an outbox for each new schema that matches the pattern, and stops those whose schema is gone.
+func (pattern *outbox) searchSchemas(ctx context.Context) error {
+	r, e := pattern.relay, pattern.entry
+	searchCtx, cancel := context.WithTimeout(ctx, connection.Timeout)
+	defer cancel()
+	var schemas []string
+	err := e.db.pool.Use(searchCtx, func(conn *pgx.Conn) (err error) {
+		schemas, err = sql.FindSchemas(searchCtx, conn, e.Schema)
+		return err
+	})
+	if err != nil {
+		return connection.ExplainError(err)
+	}
+	isRunning := map[string]bool{}
+	for _, o := range r.sortedOutboxes() {
+		if o.entry == e && o != pattern {
+			isRunning[o.schema] = true
+			if !slices.Contains(schemas, o.schema) {
+				o.stop(errSchemaGone)
+			}
+		}
+	}
+	var delay time.Duration
+	for _, schema := range schemas {
+		if !isRunning[schema] && e.db.entryFor(schema) == e {
+			r.startOutbox(ctx, e, schema, delay)
+			delay += staggerInterval
+		}
+	}
+	if pattern.state().problem != nil || len(schemas) != pattern.matches {
+		pattern.matches = len(schemas)
+		pattern.report(nil)
+		pattern.log.Info("schemas match the pattern", "schemas", len(schemas))
+	}
+	return nil
 }
 
 // entryFor returns the entry that serves a schema, or nil.

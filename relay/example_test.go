@@ -12,11 +12,9 @@ func Example() {
 	ctx, pool, closeShop := openShop() // has an event in its outbox, and a consumer that prints it and then ends ctx
 	defer closeShop()
 
-	r, err := relay.New(relay.Config{
-		Database: pool.Config(), // the relay opens connections of its own
-		AMQPURLs: []string{os.Getenv("AMQP_URL")},
-		Exchange: "amq.topic",
-	})
+	config := relay.NewConfig(pool.Config(), os.Getenv("AMQP_URL")) // the relay opens connections of its own
+	config.Exchange = "amq.topic"
+	r, err := relay.New(relay.Options{}, config)
 	if err != nil {
 		log.Panic(err)
 	}

@@ -2,7 +2,6 @@ package relay
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -11,163 +10,177 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 const (
 	// gaugesMaxAge is the time for which the result of a query is reused, so that frequent scrapes do not cause frequent queries.
 	gaugesMaxAge = 5 * time.Second
-	// gaugesTimeout is the timeout of the query. It is short because a scrape gets no metrics at all until the query ends.
+	// gaugesTimeout is the timeout of the query. It is short because a scrape may wait for it.
 	gaugesTimeout = 2 * time.Second
 )
 
-var errNotChecked = errors.New("the relay has not checked the schema yet")
+// gaugeHelp describes the metrics that are read at each scrape.
+var gaugeHelp = map[string]string{
+	"outbox_ready":                 "1 while the events of the outbox can be relayed.",
+	"outbox_scan_interval_seconds": "The current --scan-interval.",
+	"outbox_broker_connected":      "1 while connected to RabbitMQ.",
+	"outbox_broker_blocked":        "1 while RabbitMQ blocks publishers.",
+	"outbox_listener_connected":    "1 while notifications arrive on the LISTEN connection.",
+	"outbox_listener_echo_seconds": "Time that the relay's last test notification to itself took. 0 if none has arrived.",
+	"outbox_events":                "Number of events in the table, by status. PUBLISHED is PostgreSQL's estimate, and so is PENDING above fifty thousand.",
+	"outbox_held_keys":             "Number of ordering keys whose events wait for a DEAD event.",
 
-// registerGauges adds the metrics that are read at each scrape: the number of events in the table, and the state of the connections.
-func (o *outbox) registerGauges(reads *pacer) {
-	readGauges := func(ctx context.Context) (scanner.Gauges, error) {
-		if !o.isChecked.Load() {
-			return scanner.Gauges{}, errNotChecked
+	"outbox_oldest_pause_age_seconds": "Age of the oldest pause. 0 if nothing is paused.",
+	"outbox_oldest_bulk_age_seconds":  "Time for which the oldest event has waited that gives way to live ones. 0 if there is none.",
+	"outbox_oldest_pending_age_seconds": "Age of the oldest event that is due but not PUBLISHED, or that RabbitMQ did not accept. " +
+		"Paused and bulk events are left out. 0 if there is none.",
+	"outbox_oldest_transaction_age_seconds": "Age of the oldest open transaction in the database. Vacuum can't remove rows that were " +
+		"deleted after it began. Transactions of other roles are included only if the relay's role has pg_read_all_stats.",
+}
+
+// gauges is the Prometheus collector of these metrics, for all outboxes.
+type gauges struct {
+	relay        *Relay
+	descriptions map[string]*prometheus.Desc
+}
+
+func newGauges(r *Relay) *gauges {
+	g := &gauges{r, map[string]*prometheus.Desc{}}
+	for name, help := range gaugeHelp {
+		var labels []string
+		if name == "outbox_events" {
+			labels = append(labels, "status")
 		}
-		return o.scanner.ReadGauges(ctx)
+		g.descriptions[name] = prometheus.NewDesc(name, help, g.addLabel(labels, "outbox"), nil)
 	}
-	table := newGaugeCollector(readGauges, o.config.componentLogger("http"))
-	if o.config.hasManyOutboxes() {
-		o.jobs = append(o.jobs, table.readInBackground(reads))
+	return g
+}
+
+// addLabel appends the name or the value of the label "outbox", unless the relay has only a single outbox.
+func (g *gauges) addLabel(labels []string, label string) []string {
+	if g.relay.isSingle {
+		return labels
 	}
-	o.metrics.MustRegister(table)
-	addGauge := func(name, help string, value func() float64) {
-		o.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
-	}
-	addBoolGauge := func(name, help string, value func() bool) { o.metrics.MustRegister(newBoolGauge(name, help, value)) }
-	addGauge("outbox_scan_interval_seconds", "The current --scan-interval.", func() float64 { return o.dispatcher.ScanInterval().Seconds() })
-	addBoolGauge("outbox_broker_connected", "1 while connected to RabbitMQ.", func() bool { return o.entry.publisher.State().Connected })
-	addBoolGauge("outbox_broker_blocked", "1 while RabbitMQ blocks publishers.", func() bool { return o.entry.publisher.State().Blocked })
-	if o.db.listener != nil {
-		addBoolGauge("outbox_listener_connected", "1 while notifications arrive on the LISTEN connection.", o.db.listener.Connected)
-		addGauge("outbox_listener_echo_seconds", "Time that the relay's last test notification to itself took. 0 if none has arrived.",
-			func() float64 {
-				echo, _ := o.db.listener.RoundTrip()
-				return echo.Seconds()
-			})
+	return append(labels, label)
+}
+
+// Describe implements prometheus.Collector.
+func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
+	for _, description := range g.descriptions {
+		ch <- description
 	}
 }
 
-func newBoolGauge(name, help string, value func() bool) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-		if value() {
-			return 1
+// Collect implements prometheus.Collector. It waits only for the query on the first outbox. The others are read one after another, for the
+// next scrape. So a scrape neither waits for the slowest of many outboxes, nor takes all connections.
+func (g *gauges) Collect(ch chan<- prometheus.Metric) {
+	var delay time.Duration
+	for _, o := range g.relay.sortedOutboxes() {
+		add := func(name string, value float64, labels ...string) {
+			ch <- prometheus.MustNewConstMetric(g.descriptions[name], prometheus.GaugeValue, value, g.addLabel(labels, o.name)...)
 		}
-		return 0
-	})
+		s, broker := o.state(), o.entry.publisher.State()
+		add("outbox_ready", toFloat(s.Health.Ready))
+		if sql.IsPattern(o.schema) || isSchemaError(s.problem) {
+			continue
+		}
+		add("outbox_scan_interval_seconds", s.scanInterval.Seconds())
+		add("outbox_broker_connected", toFloat(broker.Connected))
+		add("outbox_broker_blocked", toFloat(broker.Blocked))
+		if listener := o.entry.db.listener; listener != nil {
+			echo, isConnected := listener.RoundTrip()
+			add("outbox_listener_connected", toFloat(isConnected))
+			add("outbox_listener_echo_seconds", echo.Seconds())
+		}
+		if s.table == nil {
+			continue
+		}
+		s.table.request(delay)
+		delay += staggerInterval
+		if values := s.table.latest.Load(); values != nil {
+			for _, status := range event.Statuses {
+				add("outbox_events", float64(values.Events[status]), string(status))
+			}
+			add("outbox_held_keys", float64(values.KeysHeldByDead))
+			add("outbox_oldest_pause_age_seconds", orZero(values.OldestPauseAgeSeconds))
+			add("outbox_oldest_bulk_age_seconds", orZero(values.OldestBulkAgeSeconds))
+			add("outbox_oldest_pending_age_seconds", orZero(values.OldestPendingAgeSeconds))
+			add("outbox_oldest_transaction_age_seconds", orZero(values.OldestTransactionAgeSeconds))
+		}
+	}
 }
 
-// gaugeCollector is a Prometheus collector that queries the table of events at each scrape. It returns no metrics if the query fails.
-type gaugeCollector struct {
-	readGauges func(context.Context) (scanner.Gauges, error)
-	log        *slog.Logger
-
-	events, oldestPending, oldestBulk, oldestPause, oldestTransaction, heldKeys *prometheus.Desc
-
-	scraped chan struct{}                  // receives a value after a scrape; nil if a scrape waits for the query
-	latest  atomic.Pointer[scanner.Gauges] // result of the last query; nil if it failed
+// tableGauges reads the gauges that need a query on an outbox.
+type tableGauges struct {
+	table    *scanner.Scanner
+	log      *slog.Logger
+	requests chan time.Duration             // the delay of the next query
+	latest   atomic.Pointer[scanner.Gauges] // result of the last query; nil if it failed
 
 	mu         sync.Mutex // held during a query
 	queriedAt  time.Time  // when the last query ended
 	failureLog throttle.Throttle
 }
 
-// newGaugeCollector returns a collector that queries the table with readGauges.
-func newGaugeCollector(readGauges func(context.Context) (scanner.Gauges, error), log *slog.Logger) *gaugeCollector {
-	return &gaugeCollector{
-		readGauges: readGauges, log: log,
-		events: prometheus.NewDesc("outbox_events", "Number of events in the table, by status. PUBLISHED is PostgreSQL's estimate, and so "+
-			"is PENDING above fifty thousand.", []string{"status"}, nil),
-		oldestPending: prometheus.NewDesc("outbox_oldest_pending_age_seconds",
-			"Age of the oldest event that is due but not PUBLISHED, or that RabbitMQ did not accept. Paused and bulk events are left out. "+
-				"0 if there is none.", nil, nil),
-		oldestBulk: prometheus.NewDesc("outbox_oldest_bulk_age_seconds",
-			"Time for which the oldest event has waited that gives way to live ones. 0 if there is none.", nil, nil),
-		oldestPause: prometheus.NewDesc("outbox_oldest_pause_age_seconds", "Age of the oldest pause. 0 if nothing is paused.", nil, nil),
-		oldestTransaction: prometheus.NewDesc("outbox_oldest_transaction_age_seconds",
-			"Age of the oldest open transaction in the database. Vacuum can't remove rows that were deleted after it began. Transactions of "+
-				"other roles are included only if the relay's role has pg_read_all_stats.", nil, nil),
-		heldKeys: prometheus.NewDesc("outbox_held_keys",
-			"Number of ordering keys whose events wait for a DEAD event.", nil, nil),
-	}
+func newTableGauges(table *scanner.Scanner, log *slog.Logger) *tableGauges {
+	return &tableGauges{table: table, log: log.With("component", "http"), requests: make(chan time.Duration, 1)}
 }
 
-// Describe implements prometheus.Collector.
-func (g *gaugeCollector) Describe(ch chan<- *prometheus.Desc) {
-	ch <- g.events
-	ch <- g.oldestPending
-	ch <- g.oldestBulk
-	ch <- g.oldestPause
-	ch <- g.oldestTransaction
-	ch <- g.heldKeys
-}
-
-// Collect implements prometheus.Collector. Concurrent scrapes share one query.
-func (g *gaugeCollector) Collect(ch chan<- prometheus.Metric) {
-	if g.scraped == nil {
-		g.refresh(context.Background())
-	}
-	select {
-	case g.scraped <- struct{}{}:
-	default:
-	}
-	values := g.latest.Load()
-	if values == nil {
+// request has the gauges read after a delay. If that is 0, request reads them itself.
+func (t *tableGauges) request(delay time.Duration) {
+	if delay == 0 {
+		t.read(context.Background())
 		return
 	}
-	for _, s := range event.Statuses {
-		ch <- prometheus.MustNewConstMetric(g.events, prometheus.GaugeValue, float64(values.Events[s]), string(s))
+	select {
+	case t.requests <- delay:
+	default:
 	}
-	ch <- prometheus.MustNewConstMetric(g.oldestPending, prometheus.GaugeValue, orZero(values.OldestPendingAgeSeconds))
-	ch <- prometheus.MustNewConstMetric(g.oldestBulk, prometheus.GaugeValue, orZero(values.OldestBulkAgeSeconds))
-	ch <- prometheus.MustNewConstMetric(g.oldestPause, prometheus.GaugeValue, orZero(values.OldestPauseAgeSeconds))
-	ch <- prometheus.MustNewConstMetric(g.oldestTransaction, prometheus.GaugeValue, orZero(values.OldestTransactionAgeSeconds))
-	ch <- prometheus.MustNewConstMetric(g.heldKeys, prometheus.GaugeValue, float64(values.KeysHeldByDead))
 }
 
-// readInBackground makes each scrape return the values that were read after the previous one, and returns the job that reads them. So a
-// scrape neither waits for the slowest of many outboxes, nor takes all connections.
-func (g *gaugeCollector) readInBackground(reads *pacer) periodic.Job {
-	g.scraped = make(chan struct{}, 1)
-	return periodic.Job{Run: func(ctx context.Context) time.Duration {
+// readOnRequest reads the gauges for each request with a delay, until ctx is done.
+func (t *tableGauges) readOnRequest(ctx context.Context) {
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-g.scraped:
-			reads.wait(ctx)
-			g.refresh(ctx)
+		case delay := <-t.requests:
+			sleep(ctx, delay, nil)
+			t.read(ctx)
 		}
-		return 0
-	}}
+	}
 }
 
-// refresh runs the query, unless its last result is younger than gaugesMaxAge.
-func (g *gaugeCollector) refresh(ctx context.Context) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if time.Since(g.queriedAt) < gaugesMaxAge {
+// read runs the query, unless its last result is younger than gaugesMaxAge.
+func (t *tableGauges) read(ctx context.Context) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.queriedAt) < gaugesMaxAge {
 		return
 	}
 	queryCtx, cancel := context.WithTimeout(ctx, gaugesTimeout)
 	defer cancel()
-	values, err := g.readGauges(queryCtx)
-	if errors.Is(err, errNotChecked) {
+	values, err := t.table.ReadGauges(queryCtx)
+	if t.queriedAt = time.Now(); err != nil {
+		t.latest.Store(nil)
+		if ctx.Err() == nil && t.failureLog.Allow() {
+			t.log.Warn("metrics lack the number of events and the age of the oldest", "error", err)
+		}
 		return
 	}
-	if g.queriedAt = time.Now(); err == nil {
-		g.latest.Store(&values)
-		return
+	t.latest.Store(&values)
+	if _, hasFailed := t.failureLog.Reset(); hasFailed {
+		t.log.Info("metrics are complete again")
 	}
-	g.latest.Store(nil)
-	if ctx.Err() == nil && g.failureLog.Allow() {
-		g.log.Warn("metrics lack the number of events and the age of the oldest", "error", err)
+}
+
+func toFloat(value bool) float64 {
+	if value {
+		return 1
 	}
+	return 0
 }
 
 func orZero(v *float64) float64 {

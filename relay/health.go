@@ -2,8 +2,11 @@ package relay
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -14,9 +17,9 @@ type Health struct {
 	Ready    bool   `json:"ready"`
 	Database string `json:"database"`
 	Broker   string `json:"broker"`
-	Listener string `json:"listener"` // "off" with Config.PollOnly
+	Listener string `json:"listener"` // "off" if Config.Wake is "none"
 
-	// NotReady contains the reason for each of many outboxes that is not ready, by its name.
+	// NotReady contains the reason for each outbox that is not ready, by its name.
 	NotReady map[string]string `json:"not_ready,omitempty"`
 }
 
@@ -24,90 +27,85 @@ type Health struct {
 type OutboxState struct {
 	Name   string
 	Schema string // a pattern if the relay could not search for the schemas that match it
-	Entry  int    // index in Config.Outboxes; 0 without this list
+	Entry  int    // index of its Config
 	Health Health
 	// IsChecked is false until the relay has found an outbox that it may use. Until then, do not read the schema with the relay's role.
 	IsChecked bool
+
+	problem      error
+	scanInterval time.Duration
+	table        *tableGauges
 }
 
 // Outboxes returns the last known state of each outbox, sorted by name, without asking a server. Before and after Run there are none.
-func (r *Relay) Outboxes() []OutboxState {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.outboxes()
-}
-
-func (r *Relay) outboxes() (states []OutboxState) {
-	for _, name := range slices.Sorted(maps.Keys(r.members)) {
-		if m := r.members[name]; !sql.IsPattern(m.schema) || m.problem != "" {
-			states = append(states, OutboxState{
-				Name: name, Schema: m.schema, Entry: m.entry.index, Health: m.health(), IsChecked: m.outbox != nil && m.outbox.isChecked.Load(),
-			})
+func (r *Relay) Outboxes() (states []OutboxState) {
+	for _, o := range r.sortedOutboxes() {
+		if s := o.state(); !sql.IsPattern(s.Schema) || s.problem != nil {
+			states = append(states, s)
 		}
 	}
 	return states
 }
 
-// Health returns the last known state, without asking a server. Before and after Run the relay is not ready.
-//
-// With many outboxes it is the state of the first one that is ready, if there is one. So the relay is ready once it has started them all,
-// and for as long as any of them works. It is also ready if no schema matches its pattern.
+// Health returns the last known state of the first outbox that is ready, or else of the first one, without asking a server. So the relay is
+// ready once it has started all outboxes, and for as long as any of them works. It is also ready if no schema matches its pattern.
 func (r *Relay) Health() Health {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.members) == 0 {
-		return (&member{config: r.config, problem: "the relay is not running"}).health()
-	}
-	states := r.outboxes()
-	if len(states) == 0 {
-		r.wasReady = true
-		return healthy
+	states := r.Outboxes()
+	if all := r.sortedOutboxes(); len(all) == 0 {
+		const reason = "the relay is not running"
+		return Health{Database: reason, Broker: reason, Listener: reason}
+	} else if len(states) == 0 {
+		states = append(states, all[0].state())
 	}
 	h := states[max(slices.IndexFunc(states, func(s OutboxState) bool { return s.Health.Ready }), 0)].Health
-	if !r.config.hasManyOutboxes() {
-		return h
-	}
-	h.Ready = h.Ready && (r.wasReady || !r.starts.hasWaiting())
-	r.wasReady = r.wasReady || h.Ready
 	h.NotReady = map[string]string{}
 	for _, s := range states {
-		if s.Health.Database != "ok" {
+		if s.problem != nil {
 			h.NotReady[s.Name] = s.Health.Database
 		} else if !s.Health.Ready {
 			h.NotReady[s.Name] = s.Health.Broker
 		}
+		if errors.Is(s.problem, errStarting) && !r.wasReady.Load() {
+			h.Ready = false
+		}
 	}
+	r.wasReady.CompareAndSwap(false, h.Ready)
 	return h
 }
 
-var healthy = Health{Ready: true, Database: "ok", Broker: "ok", Listener: "ok"}
-
-// health returns the state of a member. The caller holds Relay.mu.
-func (m *member) health() Health {
-	h, o := healthy, m.outbox
-	if o == nil && m.problem == "" { // a pattern
-		return h
-	}
-	if o == nil {
-		h.Database, h.Broker = m.problem, "not connected yet"
-	} else {
-		h.Database = cmp.Or(o.setup.blockedReason.Load().(string), "ok")
-		if err := o.dispatcher.DatabaseError(); err != nil {
-			h.Database = err.Error()
+// state returns the current state of an outbox or a pattern.
+func (o *outbox) state() OutboxState {
+	e := o.entry
+	s := OutboxState{Name: o.name, Schema: o.schema, Entry: e.index, Health: Health{Database: "ok", Broker: "ok", Listener: "ok"}}
+	o.relay.locked(func() {
+		s.IsChecked, s.problem, s.scanInterval, s.table = o.dispatcher != nil, o.problem, e.ScanInterval, o.table
+		if s.IsChecked {
+			s.problem = cmp.Or(o.dispatcher.DatabaseError(), s.problem)
 		}
-		switch s := o.entry.publisher.State(); {
-		case s.Blocked:
-			h.Broker = "blocked: " + s.Reason
-		case !s.Connected:
-			h.Broker = s.Reason
-		}
+	})
+	h := &s.Health
+	if s.problem != nil {
+		h.Database = s.problem.Error()
 	}
-	switch {
-	case m.config.PollOnly:
+	switch broker := e.publisher.State(); {
+	case sql.IsPattern(o.schema): // its search needs only the database
+	case broker.Blocked:
+		h.Broker = "blocked: " + broker.Reason
+	case !broker.Connected:
+		h.Broker = broker.Reason
+	}
+	if e.db.listener == nil {
 		h.Listener = "off"
-	case o == nil || !o.db.listener.Connected():
+	} else if !sql.IsPattern(o.schema) && !e.db.listener.Connected() {
 		h.Listener = "not connected: events are found by polling"
 	}
 	h.Ready = h.Database == "ok" && h.Broker == "ok"
-	return h
+	return s
+}
+
+// sortedOutboxes returns the outboxes and the patterns, sorted by name.
+func (r *Relay) sortedOutboxes() []*outbox {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.outboxes), func(a, b *outbox) int { return strings.Compare(a.name, b.name) })
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -69,14 +68,14 @@ func (c *loggedConn) Write(data []byte) (int, error) {
 //test:slow waits for many scans
 func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
 	t.Parallel()
-	for _, pollOnly := range []bool{false, true} {
-		t.Run(fmt.Sprint("PollOnly=", pollOnly), func(t *testing.T) {
+	for _, wake := range []string{"notify", "none"} {
+		t.Run("wake="+wake, func(t *testing.T) {
 			t.Parallel()
 			var log statementLog
 			c := connectShop(stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, stacktest.SharedAMQP(t))
 			t.Cleanup(c.close) // the server is its own, because open transactions of other tests would keep the relay awake
-			config := c.config(t)
-			config.PollOnly, config.ScanInterval = pollOnly, time.Second
+			config := c.config()
+			config.Wake, config.ScanInterval = wake, time.Second
 			conn := config.Database.ConnConfig
 			dial := conn.DialFunc
 			conn.TLSConfig, conn.Fallbacks = nil, nil
@@ -84,7 +83,7 @@ func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
 				socket, err := dial(ctx, network, address)
 				return &loggedConn{socket, &log, map[string]string{}}, err
 			}
-			start(t, must(relay.New(config)))
+			start(t, newRelay(t, relay.Options{}, config))
 			c.enqueue("outbox")
 			stacktest.Await(t, c.messages, "the event")
 			const lastReport = "select coalesce(max(reported_at)::text, '') from outbox.relays where report->>'events' = '1'"

@@ -1,6 +1,7 @@
 package relay_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
@@ -89,10 +90,16 @@ func (s *shop) enqueue(schema string) {
 		values ('order', '1', 'order.created', '{"total": 42}', $1)`, s.queue))
 }
 
-func (s *shop) config(t *testing.T) relay.Config {
-	return relay.Config{
-		Database: s.pool.Config(), AMQPURLs: []string{s.amqpURL}, Exchange: "amq.topic", Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
-	}
+func (s *shop) config() relay.Config {
+	c := relay.NewConfig(s.pool.Config(), s.amqpURL)
+	c.Exchange = "amq.topic"
+	return c
+}
+
+// newRelay returns a relay that logs to the test's output, unless options has a logger.
+func newRelay(t *testing.T, options relay.Options, configs ...relay.Config) *relay.Relay {
+	options.Logger = cmp.Or(options.Logger, slog.New(slog.NewTextHandler(t.Output(), nil)))
+	return must(relay.New(options, configs...))
 }
 
 // start runs a relay until stop is called or the test ends. It returns when all connections of the relay work.

@@ -50,9 +50,9 @@ func TestPatternFollowsTenantsThatComeAndGo(t *testing.T) {
 	s, registry := newShop(t), prometheus.NewRegistry()
 	s.migrate("tenantxa") // _ is no wildcard
 	s.enqueue("tenantxa")
-	c := s.config(t)
-	c.Schema, c.ScanInterval, c.Registerer, c.Grace = "tenant_*", 100*time.Millisecond, registry, time.Second
-	r := must(relay.New(c))
+	c := s.config()
+	c.Schema, c.ScanInterval, c.Grace = "tenant_*", 100*time.Millisecond, time.Second
+	r := newRelay(t, relay.Options{Registerer: registry}, c)
 	start(t, r)
 
 	s.migrate("tenant_a")
@@ -86,15 +86,14 @@ func TestListWithAServerThatDoesNotAnswer(t *testing.T) {
 	eu.migrate("outbox_2")
 	proxy := stacktest.NewProxy(t, us.pool.Config().ConnString())
 	proxy.Stall()
-	c := eu.config(t)
-	c.Outboxes = []relay.Outbox{
-		{Name: "rest", Schema: "outbox*"},
-		{Name: "eu", UseDefaultExchange: true},
-		{Name: "us", Database: must(pgxpool.ParseConfig(proxy.URL)), RoutingKey: `{{if eq .Outbox "us"}}` + us.queue + "{{end}}"},
-	}
+	rest := eu.config()
+	direct, far := rest, rest
+	rest.Name, rest.Schema = "rest", "outbox*"
+	direct.Name, direct.Exchange, direct.ExchangeType = "eu", "", ""
+	far.Name, far.Database, far.RoutingKey = "us", must(pgxpool.ParseConfig(proxy.URL)), `{{if eq .Outbox "us"}}`+us.queue+"{{end}}"
 	us.enqueue("outbox")
 	us.exec("update outbox.events set routing_key = null")
-	r := must(relay.New(c))
+	r := newRelay(t, relay.Options{}, rest, direct, far)
 	start(t, r)
 	awaitNotReady(t, r, "us")
 	if n := len(r.Outboxes()); n != 3 {
@@ -107,11 +106,6 @@ func TestListWithAServerThatDoesNotAnswer(t *testing.T) {
 	proxy.Resume(t)
 	us.expectFrom(t, "us")
 	awaitNotReady(t, r)
-
-	c.Outboxes = []relay.Outbox{{Name: "a"}, {Name: "a", Schema: "other"}, {Name: "b"}, {Name: "c.d", Schema: "c"}, {Name: "e", Schema: "pg_e"}}
-	if _, err := relay.New(c); strings.Count(fmt.Sprint(err), `] ("`) != 4 {
-		t.Errorf("four entries are wrong, but the error is: %v", err)
-	}
 }
 
 // More outboxes are locked than the pool has connections.
@@ -121,9 +115,9 @@ func TestLockedOutboxesLeaveConnectionsForOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	locked := s.addTenants(scanner.MinConns + 2)
-	c := s.config(t)
+	c := s.config()
 	c.Schema = "outbox*"
-	r := must(relay.New(c))
+	r := newRelay(t, relay.Options{}, c)
 	start(t, r)
 	awaitNotReady(t, r)
 	tx := must(s.pool.Begin(t.Context()))

@@ -3,211 +3,196 @@ package relay
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
+	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/dispatcher"
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
-	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// outbox contains the parts of a relay that work on one outbox table.
+// The wait after a failed attempt to reach the database is as long as the outage has lasted, within these limits.
+const minOutageWait, maxOutageWait = 100 * time.Millisecond, 2 * time.Second
+
+// The problems of an outbox before its first attempt, and during it.
+var errStarting, errNoAnswer = errors.New("starting"), errors.New("waiting for an answer")
+
+// outbox is a schema that the relay has to serve, whether it can or not, or a pattern by which the relay finds such schemas.
 type outbox struct {
-	config       *Config
-	schema       string
-	isChecked    atomic.Bool // whether the schema was found to contain an outbox that may be used
-	db           *database
-	scanner      *scanner.Scanner
+	relay        *Relay
 	entry        *entry
-	subscription *listener.Subscription // nil with Config.PollOnly
-	dispatcher   *dispatcher.Dispatcher
-	setup        *setupCheck
-	metrics      *prometheus.Registry // one collector for all metrics, so that either all or none are registered
-	jobs         []periodic.Job       // beside those of the dispatcher
+	name, schema string
+	log          *slog.Logger
+	stop         context.CancelCauseFunc
+
+	intervalChanged chan struct{}
+	problemLog      throttle.Throttle
+	unmarked        int // events whose outcome could not be saved at the last stop
+	matches         int // of a pattern, the number of schemas at the last search
+
+	// Relay.mu guards the following fields.
+	problem    error                  // why no event can be relayed, or why the search for schemas has failed
+	dispatcher *dispatcher.Dispatcher // nil unless the schema was found to contain an outbox that may be used
+	table      *tableGauges           // nil like dispatcher
 }
 
-// runOutbox relays the events of one outbox until ctx is done. It returns a *sql.SchemaError if it can't use the schema.
-func (r *Relay) runOutbox(ctx context.Context, m *member) error {
-	o, err := r.newOutbox(m)
-	if err != nil {
-		return err
+// startOutbox starts the goroutine that serves a schema or a pattern after a delay. The outbox is visible in Health until that ends.
+func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, delay time.Duration) {
+	name := OutboxName(e.Name, e.Schema, schema)
+	o := &outbox{
+		relay: r, entry: e, name: name, schema: schema, log: r.logger("outbox", name), intervalChanged: make(chan struct{}, 1), problem: errStarting,
 	}
-	unregister, err := m.config.register(o.metrics)
-	if err != nil {
-		return err
-	}
-	defer unregister()
-	r.setState(m, o, "")
-	return o.run(ctx)
-}
-
-// newOutbox creates the parts, and connects them with each other.
-func (r *Relay) newOutbox(m *member) (*outbox, error) {
-	c, pub := &m.config, m.entry.publisher
-	sc, err := scanner.New(m.db.pool, scanner.Options{
-		Name: m.name, Schema: m.schema, Instance: c.Instance, Lease: c.Lease, Retention: max(c.Retention, 0),
-		ContinueAfterDead: c.ContinueAfterDead, MaxEventBytes: c.MaxEventBytes,
+	ctx, o.stop = context.WithCancelCause(ctx)
+	r.locked(func() { r.outboxes[name] = o })
+	e.db.running.Go(func() error {
+		defer r.locked(func() { delete(r.outboxes, name) })
+		sleep(ctx, delay, nil)
+		r.locked(func() { o.problem = errNoAnswer })
+		return o.serve(ctx)
 	})
-	if err != nil {
-		return nil, err
-	}
-	o := &outbox{config: c, schema: m.schema, entry: m.entry, db: m.db, scanner: sc, metrics: prometheus.NewRegistry()}
-	o.setup = newSetupCheck(o)
-	options := dispatcher.Options{
-		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, Grace: max(c.Grace, 0), Budget: r.budget, CheckSetup: o.setup.request,
-		Policy: dispatcher.Policy{
-			MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
-			Unroutable: dispatcher.UnroutablePolicy(c.Unroutable), ContinueAfterDead: c.ContinueAfterDead,
-		},
-		Logger: c.componentLogger("relay"), Metrics: dispatcher.NewMetrics(o.metrics, r.histograms),
-	}
-	if c.Trace != nil {
-		options.Trace = func(a event.Attempt) string {
-			a.Exchange, a.RoutingKey = pub.Destination(a.Event)
-			return c.Trace(a)
-		}
-	}
-	var notifications dispatcher.Listener
-	if m.db.listener != nil {
-		o.subscription = m.db.listener.NewSubscription(m.schema)
-		notifications = o.subscription
-	}
-	o.dispatcher = dispatcher.New(options, sc, pub, notifications)
-	o.jobs = []periodic.Job{o.setup.job()}
-	o.registerGauges(&r.gaugeReads)
-	return o, nil
 }
 
-// run runs the parts until ctx is done and the events in flight are finished. If the schema may no longer be used, run stops in the same
-// way, and returns a *sql.SchemaError.
-func (o *outbox) run(ctx context.Context) error {
-	ctx, stop := context.WithCancelCause(ctx)
-	var goroutines sync.WaitGroup
-	defer goroutines.Wait()
-	defer stop(nil)
-	if !o.config.hasManyOutboxes() { // one of many may be tried again and again, without ever needing RabbitMQ
-		o.entry.connect()
+// serve runs the outbox, or searches for the schemas of a pattern, again and again until ctx is done. It waits for a scan interval in
+// between, or less if the database is away. It returns only the *sql.SchemaError of a single outbox.
+func (o *outbox) serve(ctx context.Context) error {
+	attempt := o.run
+	if sql.IsPattern(o.schema) {
+		attempt = o.searchSchemas
 	}
-	if err := o.waitForDatabase(ctx); err != nil {
-		return err
-	}
-	unmarked := 0 // no reason for an error, because the next owner sends these events again
-	if ctx.Err() == nil {
-		o.entry.connect()
-		goroutines.Go(func() { periodic.Run(ctx, append(o.jobs, o.versionJob(stop))...) })
-		if o.subscription != nil {
-			o.subscription.Open()
-			defer o.subscription.Close()
-			o.db.startListening()
+	for ctx.Err() == nil {
+		err := attempt(ctx)
+		if isSchemaError(err) && o.relay.isSingle {
+			return err
 		}
-		unmarked = o.dispatcher.Run(ctx)
+		if err != nil && ctx.Err() == nil {
+			o.report(err)
+		}
+		wait := o.state().scanInterval
+		if downFor, _ := o.problemLog.Age(); err != nil && !isSchemaError(err) {
+			wait = min(max(downFor, minOutageWait), maxOutageWait)
+		}
+		sleep(ctx, wait, o.intervalChanged)
 	}
-	o.config.Logger.Info("stopped", "cause", context.Cause(ctx), "unsettled", unmarked)
-	if schemaErr, ok := errors.AsType[*sql.SchemaError](context.Cause(ctx)); ok && schemaErr.Schema == o.schema {
-		return schemaErr
+	if !sql.IsPattern(o.schema) {
+		o.log.Info("stopped", "cause", context.Cause(ctx), "unsettled", o.unmarked)
 	}
 	return nil
 }
 
-// versionInterval returns the time between two checks of an outbox's version. For each of many it is about a minute, and differs so that the
-// checks spread out.
-func (c *Config) versionInterval() time.Duration {
-	if c.hasManyOutboxes() {
-		return 45*time.Second + rand.N(30*time.Second)
+// report records the result of an attempt, and logs that a problem begins, goes on, or is over.
+func (o *outbox) report(err error) {
+	r, previous := o.relay, o.state().problem
+	r.locked(func() { o.problem = err })
+	if r.options.OnStart != nil {
+		r.onStart.Do(r.options.OnStart)
 	}
-	return 10 * time.Second
+	if err == nil || isSchemaError(err) {
+		if downFor, wasDown := o.problemLog.Reset(); wasDown {
+			o.log.Info("database works again", "down_for", downFor.Round(time.Millisecond))
+		}
+	}
+	switch {
+	case err == nil && isSchemaError(previous):
+		o.log.Info("outbox can be served now")
+	case isSchemaError(err) && (previous == nil || previous.Error() != err.Error()):
+		o.log.Warn("outbox can't be served: the others go on", "error", err)
+	case err != nil && !isSchemaError(err) && o.problemLog.Allow():
+		o.log.Warn("waiting for the database", "error", err)
+	}
 }
 
-// versionJob returns the job that calls stop when a migration has made the schema too new for this relay, or when a pattern
-// must no longer serve it.
-func (o *outbox) versionJob(stop context.CancelCauseFunc) periodic.Job {
-	return periodic.Every(o.config.versionInterval(), func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, setupCheckTimeout)
-		defer cancel()
-		err := o.scanner.Use(ctx, func(conn *pgx.Conn) error {
-			if err := o.checkMatch(ctx, conn); err != nil {
-				return err
-			}
-			_, err := sql.RereadVersion(ctx, conn, o.schema)
-			return err
-		})
-		if err, ok := errors.AsType[*sql.SchemaError](err); ok && (err.IsTooNew() || err.IsRefused()) {
-			stop(err)
-		}
+// run checks the schema, and then relays events until ctx is done and those in flight are finished. If the schema may no longer be used,
+// run stops in the same way, and returns a *sql.SchemaError.
+func (o *outbox) run(ctx context.Context) error {
+	r, e := o.relay, o.entry
+	table, err := scanner.New(e.db.pool, scanner.Options{
+		Name: o.name, Schema: o.schema, Instance: r.options.Instance, Lease: e.Lease, Retention: e.Retention,
+		ContinueAfterDead: e.AfterDead == "continue", MaxEventBytes: e.MaxEventBytes,
 	})
+	if err != nil {
+		return err
+	}
+	if err := o.checkSchema(ctx, table); err != nil {
+		return err
+	}
+	metrics := prometheus.NewRegistry()
+	checks, gauges := newChecks(o, table), newTableGauges(table, o.log)
+	options := o.dispatcherOptions(metrics, checks)
+	unregister, err := r.register(o.name, metrics)
+	if err != nil {
+		return err
+	}
+	defer unregister()
+	var notifications dispatcher.Listener
+	if e.db.listener != nil {
+		subscription := e.db.listener.NewSubscription(o.schema)
+		subscription.Open()
+		defer subscription.Close()
+		e.db.startListening()
+		notifications = subscription
+	}
+	r.locked(func() {
+		options.ScanInterval = e.ScanInterval
+		o.dispatcher, o.table = dispatcher.New(options, table, e.publisher, notifications), gauges
+	})
+	defer r.locked(func() { o.dispatcher, o.table = nil, nil })
+	o.report(nil)
+
+	ctx, stop := context.WithCancel(ctx)
+	var goroutines sync.WaitGroup
+	goroutines.Go(func() { gauges.readOnRequest(ctx) })
+	goroutines.Go(func() {
+		defer stop()
+		err = checks.run(ctx)
+	})
+	o.unmarked = o.dispatcher.Run(ctx)
+	goroutines.Wait()
+	return err
 }
 
-// waitForDatabase waits until the database answers, or ctx is done. It returns an error only if the schema is missing or has the wrong
-// version.
-func (o *outbox) waitForDatabase(ctx context.Context) error {
-	log, onStart := o.config.Logger, o.config.OnStart
-	backOff := backoff.NewExponentialBackOff()
-	backOff.InitialInterval, backOff.MaxInterval = 100*time.Millisecond, 5*time.Second
-	var outage throttle.Throttle
-	for {
-		err := o.checkSchema(ctx)
-		if _, wrongSchema := errors.AsType[*sql.SchemaError](err); wrongSchema {
-			return err
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		if onStart != nil {
-			onStart()
-			onStart = nil
-		}
-		if err == nil {
-			o.isChecked.Store(true)
-			o.setup.blockedReason.Store("")
-			if _, wasDown := outage.Reset(); wasDown {
-				log.Info("database answers")
-			}
-			return nil
-		}
-		o.setup.blockedReason.Store(err.Error())
-		if outage.Allow() {
-			log.Warn("waiting for the database", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(backOff.NextBackOff()):
+func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks) dispatcher.Options {
+	r, e := o.relay, o.entry
+	options := dispatcher.Options{
+		BatchSize: e.BatchSize, Grace: e.Grace, Budget: r.budget, CheckSetup: func() { signal(checks.requested) },
+		Policy: dispatcher.Policy{
+			MaxAttempts: e.MaxAttempts, BackoffBase: e.BackoffBase, BackoffMax: e.BackoffMax,
+			Unroutable: dispatcher.UnroutablePolicy(e.Unroutable), ContinueAfterDead: e.AfterDead == "continue",
+		},
+		Logger: o.log.With("component", "relay"), Metrics: dispatcher.NewMetrics(metrics, r.histograms),
+	}
+	if r.options.Trace != nil {
+		options.Trace = func(a event.Attempt) string {
+			a.Exchange, a.RoutingKey = e.publisher.Destination(a.Event)
+			return r.options.Trace(a)
 		}
 	}
+	return options
 }
 
-// checkSchema checks the version of the schema. It returns a *sql.SchemaError if the schema is missing or has the wrong version. After
-// any other error the check can be repeated, because the database may be down only for a while.
-func (o *outbox) checkSchema(ctx context.Context) error {
+// checkSchema returns a *sql.SchemaError if the schema is missing, has the wrong version, or must not be used. It adds the cause to other
+// errors.
+func (o *outbox) checkSchema(ctx context.Context, table *scanner.Scanner) error {
 	ctx, cancel := context.WithTimeout(ctx, connection.Timeout)
 	defer cancel()
-	err := o.db.pool.Use(ctx, func(conn *pgx.Conn) error { return o.checkMatch(ctx, conn) })
-	if err == nil {
-		err = o.scanner.CheckSchema(ctx)
-	}
-	if _, wrongSchema := errors.AsType[*sql.SchemaError](err); err == nil || wrongSchema {
-		return err
-	}
-	if _, notConnected := errors.AsType[*pgconn.ConnectError](err); notConnected {
+	pool := o.entry.db.pool
+	if err := pool.Use(ctx, func(conn *pgx.Conn) error { return o.checkMatch(ctx, conn) }); err != nil {
 		return connection.ExplainError(err)
 	}
-	_ = o.db.pool.Use(ctx, func(conn *pgx.Conn) error {
-		err = setup.Explain(ctx, conn, o.schema, err)
-		return err
-	})
+	err := table.CheckSchema(ctx)
+	if err != nil && !isSchemaError(err) {
+		_ = pool.Use(ctx, func(conn *pgx.Conn) error {
+			err = setup.Explain(ctx, conn, o.schema, err)
+			return err
+		})
+	}
 	return err
 }
 
@@ -217,4 +202,26 @@ func (o *outbox) checkMatch(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	return sql.CheckMatch(ctx, conn, o.schema)
+}
+
+func isSchemaError(err error) bool {
+	_, ok := errors.AsType[*sql.SchemaError](err)
+	return ok
+}
+
+// signal sends a value to a channel of capacity 1, unless it already contains one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// sleep waits for a duration, or until ctx is done or a value comes from wake.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-time.After(d):
+	}
 }

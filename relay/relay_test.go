@@ -37,33 +37,33 @@ func TestTwoRelaysInOneProcess(t *testing.T) {
 	t.Parallel()
 	s, registry := newShop(t), prometheus.NewRegistry()
 	s.migrate("second")
-	newRelay := func(schema string) *relay.Relay {
-		c := s.config(t)
-		c.Schema, c.Registerer = schema, prometheus.WrapRegistererWith(prometheus.Labels{"outbox": schema}, registry)
-		return must(relay.New(c))
+	relayFor := func(schema string) *relay.Relay {
+		c := s.config()
+		c.Schema = schema
+		return newRelay(t, relay.Options{Registerer: prometheus.WrapRegistererWith(prometheus.Labels{"outbox": schema}, registry)}, c)
 	}
 	publish := func(schema string, want ...float64) {
 		s.enqueue(schema)
 		stacktest.Await(t, s.messages, "a message")
 		stacktest.Eventually(t, "it is counted", func() bool { return slices.Equal(values(registry, "outbox_published_total"), want) })
 	}
-	stop := start(t, newRelay("outbox"))
-	start(t, newRelay("second"))
+	stop := start(t, relayFor("outbox"))
+	start(t, relayFor("second"))
 	publish("outbox", 1, 0)
-	if err := newRelay("outbox").Run(t.Context()); err == nil || !strings.Contains(err.Error(), "Registerer") {
+	if err := relayFor("outbox").Run(t.Context()); err == nil || !strings.Contains(err.Error(), "Registerer") {
 		t.Errorf("a relay with the same labels as another: %v", err)
 	}
 	publish("second", 1, 1)
 	stop()
 	publish("second", 2)
-	start(t, newRelay("outbox"))
+	start(t, relayFor("outbox"))
 	publish("outbox", 1, 2)
 }
 
 func TestCallersConnectionsAndConfigDoNotChange(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	c := s.config(t)
+	c := s.config()
 	conn := c.Database.ConnConfig
 	conn.RuntimeParams["application_name"], conn.RuntimeParams["synchronous_commit"] = "shop", "on"
 	conn.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
@@ -77,7 +77,7 @@ func TestCallersConnectionsAndConfigDoNotChange(t *testing.T) {
 	describe := func() string { return fmt.Sprintf("%+v %+v", c.Database, conn) }
 	before := describe()
 
-	start(t, must(relay.New(c)))
+	start(t, newRelay(t, relay.Options{}, c))
 	s.enqueue("outbox")
 	stacktest.Await(t, s.messages, "a message")
 	if !dialed.Load() || !prepared.Load() {
@@ -97,14 +97,14 @@ func TestCallersConnectionsAndConfigDoNotChange(t *testing.T) {
 
 func TestBeforeAndAfterRun(t *testing.T) {
 	t.Parallel()
-	c, registry := newShop(t).config(t), prometheus.NewRegistry()
+	c, registry := newShop(t).config(), prometheus.NewRegistry()
 	starts := 0
-	c.Registerer, c.OnStart = registry, func() { starts++ }
-	r := must(relay.New(c))
+	options := relay.Options{Registerer: registry, OnStart: func() { starts++ }}
+	r := newRelay(t, options, c)
 	if r.Health().Ready {
 		t.Error("ready before Run")
 	}
-	r.SetScanInterval(time.Minute)
+	r.SetScanInterval("", time.Minute)
 	stop := start(t, r)
 	if got := values(registry, "outbox_scan_interval_seconds"); !slices.Equal(got, []float64{60}) {
 		t.Errorf("the scan interval is %v", got)
@@ -115,7 +115,7 @@ func TestBeforeAndAfterRun(t *testing.T) {
 	}
 
 	c.Schema = "missing"
-	err := must(relay.New(c)).Run(t.Context())
+	err := newRelay(t, options, c).Run(t.Context())
 	if _, ok := errors.AsType[*sql.SchemaError](err); !ok || starts != 1 {
 		t.Errorf("without an outbox: %v; OnStart was called %d times in all", err, starts)
 	}

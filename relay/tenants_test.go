@@ -44,9 +44,9 @@ func TestTenantsShareOneConnectionToRabbitMQ(t *testing.T) {
 	t.Cleanup(s.close)
 	stacktest.Rabbitmqctl(t, "set_vhost_limits", "--vhost", must(amqp.ParseURI(s.amqpURL)).Vhost, `{"max-connections": 2}`) // one is the test's
 	tenants := s.addTenants(25)
-	c := s.config(t)
+	c := s.config()
 	c.Schema = "outbox_*"
-	r := must(relay.New(c))
+	r := newRelay(t, relay.Options{}, c)
 	start(t, r)
 	awaitNotReady(t, r)
 	for _, tenant := range tenants {
@@ -69,9 +69,9 @@ func TestBacklogsOfTenantsDelayNoOther(t *testing.T) {
 		s.addUnrouted(tenant, 2000, 0)
 		s.exec("create trigger slow after update on " + tenant + ".events execute function slow()")
 	}
-	c := s.config(t)
+	c := s.config()
 	c.Schema, c.BatchSize, c.Grace = "outbox*", 1, time.Second
-	start(t, must(relay.New(c)))
+	start(t, newRelay(t, relay.Options{}, c))
 	for _, tenant := range busy {
 		stacktest.Eventually(t, tenant+" has begun", func() bool { return s.countEvents("PUBLISHED", tenant) > 0 })
 	}
@@ -98,9 +98,9 @@ func TestStuckTenantsLeaveMemoryForOthers(t *testing.T) {
 		s.addUnrouted(tenant, fitting, mebibyte)
 		s.exec("create trigger refuse after update on " + tenant + ".events for each row when (new.status = 'PUBLISHED') execute function refuse()")
 	}
-	c := s.config(t)
+	c := s.config()
 	c.Schema, c.Lease = "outbox*", time.Hour
-	start(t, must(relay.New(c)))
+	start(t, newRelay(t, relay.Options{}, c))
 	stacktest.Eventually(t, "the memory is full", func() bool { return s.countEvents("PUBLISHING", stuck...) >= fitting })
 
 	s.addUnrouted("outbox", 3, mebibyte)

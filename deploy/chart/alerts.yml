@@ -54,10 +54,8 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}RabbitMQ has blocked publishers for two minutes (memory or disk alarm), says {{ $labels.instance }}"
-      - alert: OutboxBrokerAway # one of many outboxes connects to RabbitMQ only after its database has answered
-        expr: >-
-          outbox_broker_connected{outbox=""} == 0
-          or (outbox_broker_connected == 0 and on(instance, outbox) outbox_oldest_pending_age_seconds)
+      - alert: OutboxBrokerAway
+        expr: outbox_broker_connected == 0
         for: 2m
         labels: {severity: page}
         annotations:

@@ -53,10 +53,9 @@ func startRelay(databaseURL, exchange string) (stop func()) {
 	if err != nil {
 		log.Panic(err)
 	}
-	r, err := relay.New(relay.Config{
-		Database: database, AMQPURLs: []string{os.Getenv("AMQP_URL")}, Exchange: exchange, BackoffBase: 100 * time.Millisecond,
-		Logger: slog.New(slog.DiscardHandler),
-	})
+	config := relay.NewConfig(database, os.Getenv("AMQP_URL"))
+	config.Exchange, config.BackoffBase = exchange, 100*time.Millisecond
+	r, err := relay.New(relay.Options{Logger: slog.New(slog.DiscardHandler)}, config)
 	if err != nil {
 		log.Panic(err)
 	}

@@ -59,19 +59,19 @@ func (c *Choice) AfterApply(l *Loader) error {
 
 // checkFlagsApply adds a problem if the command line names a schema or a database that none of the entries uses. Otherwise the command would
 // work on another outbox than the user expects.
-func (l *Loader) checkFlagsApply(entries []*entryLoader) {
+func (l *Loader) checkFlagsApply(entries []*fileEntry) {
 	if len(entries) == 0 {
 		return
 	}
 	d := l.database
-	if l.originOf("schema") == onCommandLine && !slices.ContainsFunc(entries, func(e *entryLoader) bool { return e.origins["schema"] == "" }) {
+	if l.originOf("schema") == onCommandLine && !slices.ContainsFunc(entries, func(e *fileEntry) bool { return e.values["schema"].text == "" }) {
 		l.AddProblem("schema", d.Schema, "has no effect, because the list of outboxes sets the schema; leave it out, and use --outbox NAME")
 	}
 	flag, value := "database-url", d.DatabaseURL
 	if d.DatabaseURLFile != "" {
 		flag, value = "database-url-file", d.DatabaseURLFile
 	}
-	if l.originOf(flag) == onCommandLine && !slices.ContainsFunc(entries, func(e *entryLoader) bool { return e.InheritsDatabase }) {
+	if l.originOf(flag) == onCommandLine && !slices.ContainsFunc(entries, func(e *fileEntry) bool { return e.InheritsDatabase }) {
 		l.AddProblem(flag, value, "has no effect, because the list of outboxes sets the database; leave out this flag or the config file")
 	}
 }

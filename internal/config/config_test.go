@@ -87,6 +87,9 @@ func TestNamesAndDefaults(t *testing.T) {
 			got = append(got, [3]string{flag.Name, strings.Join(flag.Envs, " "), flag.Default})
 		}
 	}
+	for _, flags := range [][][3]string{got, want} {
+		slices.SortFunc(flags, func(a, b [3]string) int { return strings.Compare(a[0], b[0]) })
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
@@ -185,10 +188,9 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		`--amqp-url (AMQP_URL) is "amqp://me:***@two", in the environment: is not a URL such as ` +
 			`amqp://user:password@host:5672/vhost; ` + percentEncodeHint,
 		`--wake (OUTBOX_WAKE) is "sometimes", in ` + file + `, line 3: must be notify or none`,
-		`--lease (OUTBOX_LEASE) is 10s, in ` + file + `, line 1: must be longer than --confirm-timeout (OUTBOX_CONFIRM_TIMEOUT), ` +
-			`which is 30s, by default: otherwise claims expire while RabbitMQ may still confirm their events`,
-		`--backoff-max (OUTBOX_BACKOFF_MAX) is 17m0s, by default: must not be shorter than --backoff-base ` +
-			`(OUTBOX_BACKOFF_BASE), which is 1h0m0s, on the command line`,
+		`--lease (OUTBOX_LEASE) is 10s, in ` + file + `, line 1: must be longer than --confirm-timeout, ` +
+			`which is 30s: otherwise claims expire while RabbitMQ may still confirm their events`,
+		`--backoff-max (OUTBOX_BACKOFF_MAX) is 17m0s, by default: must not be shorter than --backoff-base, which is 1h0m0s`,
 		`--http-addr (OUTBOX_HTTP_ADDR) is "9180", on the command line: must be host:port, such as 127.0.0.1:9180 or :9180, or empty`,
 	}
 	got := strings.Split(err.Error(), "\n")
@@ -245,11 +247,11 @@ func TestChecks(t *testing.T) {
 		{"--otlp-endpoint=http://me:secret@localhost:4318", "OTEL_EXPORTER_OTLP_HEADERS"},
 		{"--log-format=xml", "must be auto, text or json"},
 		{"--amqp-ca-file=/nowhere --amqp-url=amqps://h", "no such file"},
-		{"--amqp-ca-file=" + empty + " --amqp-url=amqps://h", "no certificate in PEM form"},
+		{"--amqp-ca-file=" + empty + " --amqp-url=amqps://h", "no PEM certificate"},
 		{"--amqp-ca-file=" + empty, "has no amqps:// URL"},
-		{"--amqp-cert-file=x --amqp-url=amqps://h", "--amqp-key-file (OUTBOX_AMQP_KEY_FILE) is \"\", by default: must be set too"},
-		{"--amqp-key-file=x --amqp-url=amqps://h", "--amqp-cert-file (OUTBOX_AMQP_CERT_FILE) is \"\", by default: must be set too"},
-		{"--amqp-cert-file=/c --amqp-key-file=/k --amqp-url=amqps://h", "can't be used together with"},
+		{"--amqp-cert-file=x --amqp-url=amqps://h", "needs both a certificate file and a key file"},
+		{"--amqp-key-file=x --amqp-url=amqps://h", "needs both a certificate file and a key file"},
+		{"--amqp-cert-file=/c --amqp-key-file=/k --amqp-url=amqps://h", "reading the client certificate /c and its key /k"},
 		{"--config=/nowhere", "no such file"},
 	} {
 		_, err := parse(t, nil, strings.Split(test.args, " ")...)
@@ -323,7 +325,7 @@ func TestFileProblems(t *testing.T) {
 		"password: x":                   `line 1: there is no setting "password"`,
 		"config: x":                     `line 1: there is no setting "config"`,
 		"help: x":                       `line 1: there is no setting "help"`,
-		"a: 1\nlease:\n":                `line 2: --lease (OUTBOX_LEASE) has no value`,
+		"a: 1\nlease:\n":                `line 2: lease has no value`,
 		"lease: [1m]":                   `takes a single value`,
 		"lease: {a: b}":                 `takes a single value`,
 		"amqp-url: [[amqp://a]]":        `takes a single value`,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
@@ -15,7 +16,7 @@ import (
 
 // fileValue is the value of a setting in the config file.
 type fileValue struct {
-	value  any    // a string, or a []string for a list
+	text   string // the items of a list are separated by commas
 	origin string // "in FILE, line N", for error messages
 }
 
@@ -55,29 +56,16 @@ func (l *Loader) readConfigFile(path string) {
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		l.AddProblem("config", path, fmt.Sprintf("can't be read: %v", withoutPath(err)))
+		l.AddProblem("config", path, "can't be read: "+err.Error())
 		return
 	}
-	l.parseConfig(path, text)
-}
-
-// withoutPath removes the name of the file from an error of package os, because the message that quotes the error already contains it.
-func withoutPath(err error) error {
-	var pathError *os.PathError
-	if errors.As(err, &pathError) {
-		return pathError.Err
-	}
-	return err
+	l.filePath = path
+	l.parseConfig(text)
 }
 
 // parseConfig reads the settings from a YAML document into l.fileValues. The values stay text, because kong will parse numbers and
 // durations in the same way as those on the command line.
-func (l *Loader) parseConfig(path string, text []byte) {
-	l.fileValues = map[string]fileValue{}
-	addProblem := func(line int, format string, args ...any) {
-		l.problems = append(l.problems, fmt.Sprintf("%s, line %d: ", path, line)+fmt.Sprintf(format, args...))
-	}
-
+func (l *Loader) parseConfig(text []byte) {
 	documents := yaml.NewDecoder(bytes.NewReader(text))
 	var document, second yaml.Node
 	if err := documents.Decode(&document); errors.Is(err, io.EOF) {
@@ -87,78 +75,84 @@ func (l *Loader) parseConfig(path string, text []byte) {
 		if strings.HasPrefix(reason, "unknown anchor") { // the rest of this message is the value, which may be a password
 			reason = "a value that begins with * needs quotes"
 		}
-		l.problems = append(l.problems, fmt.Sprintf("%s is not YAML: %s", path, reason))
+		l.problems = append(l.problems, fmt.Sprintf("%s is not YAML: %s", l.filePath, reason))
 		return
 	}
 	if err := documents.Decode(&second); !errors.Is(err, io.EOF) {
-		l.problems = append(l.problems, path+" contains more than one YAML document; put all settings into one")
+		l.problems = append(l.problems, l.filePath+" contains more than one YAML document; put all settings into one")
 	}
-	root := document.Content[0]
-	if root.Kind == yaml.ScalarNode && root.ShortTag() == "!!null" {
-		return
-	}
-	if root.Kind != yaml.MappingNode {
-		addProblem(root.Line, `write one setting per line, as in "scan-interval: 5s"`)
-		return
-	}
-
-	firstLine := map[string]int{} // the line in which each setting is first set
-	for i := 0; i+1 < len(root.Content); i += 2 {
-		key, node := root.Content[i], root.Content[i+1]
-		name := key.Value
-		if line, ok := firstLine[name]; ok {
-			addProblem(key.Line, "%s is set twice, first in line %d", formatValue(name), line)
-			continue
-		}
-		firstLine[name] = key.Line
-
-		if name == "outboxes" {
-			if node.Kind == yaml.SequenceNode && len(node.Content) > 0 {
-				l.parseEntries(path, node)
-			} else {
-				addProblem(key.Line, `outboxes must be a list with at least one entry, such as "- name: billing"`)
-			}
-			continue
-		}
-		flag := flagsByName()[name]
-		if flag == nil {
-			hint := ""
-			if dashed := strings.ReplaceAll(name, "_", "-"); flagsByName()[dashed] != nil {
-				hint = "; write " + dashed
-			}
-			addProblem(key.Line, "there is no setting %s%s", formatValue(name), hint)
-			continue
-		}
-		value, err := nodeValue(node, flag.IsSlice())
-		if err != nil {
-			addProblem(key.Line, "%s %v", l.fullName(name), err)
-			l.hasProblem[name] = true
-			continue
-		}
-		l.fileValues[name] = fileValue{value: value, origin: fmt.Sprintf("in %s, line %d", path, key.Line)}
+	if root := document.Content[0]; root.ShortTag() != "!!null" {
+		l.fileValues = l.parseMapping(root, l.parseGeneralKey)
 	}
 }
 
-// nodeValue returns a single value as a string. If allowList is set, node can also be a YAML list, which nodeValue returns as a []string.
-func nodeValue(node *yaml.Node, allowList bool) (any, error) {
+// parseGeneralKey reports whether a key at the top of the file is a flag. Otherwise it reads the list of outboxes, or adds a problem.
+func (l *Loader) parseGeneralKey(key, value *yaml.Node) bool {
+	switch dashed := strings.ReplaceAll(key.Value, "_", "-"); {
+	case flagsByName()[key.Value] != nil:
+		return true
+	case flagsByName()[dashed] != nil:
+		l.addFileProblem(key, "there is no setting %s; write %s", formatValue(key.Value), dashed)
+	case key.Value != "outboxes":
+		l.addFileProblem(key, "there is no setting %s", formatValue(key.Value))
+	case value.Kind != yaml.SequenceNode || len(value.Content) == 0:
+		l.addFileProblem(key, `outboxes must be a list with at least one entry, such as "- name: billing"`)
+	default:
+		for _, item := range value.Content {
+			l.parseEntry(item)
+		}
+	}
+	return false
+}
+
+// parseMapping returns the values of the keys for which isSetting returns true. It returns nil if node is no mapping.
+func (l *Loader) parseMapping(node *yaml.Node, isSetting func(key, value *yaml.Node) bool) map[string]fileValue {
+	if node.Kind != yaml.MappingNode {
+		l.addFileProblem(node, `write one setting per line, as in "scan-interval: 5s"`)
+		return nil
+	}
+	values, firstLine := map[string]fileValue{}, map[string]int{}
+	for pair := range slices.Chunk(node.Content, 2) {
+		key, name := pair[0], pair[0].Value
+		if line, ok := firstLine[name]; ok {
+			l.addFileProblem(key, "%s is set twice, first in line %d", formatValue(name), line)
+			continue
+		}
+		if firstLine[name] = key.Line; !isSetting(key, pair[1]) {
+			continue
+		}
+		flag := flagsByName()[name]
+		if text, err := nodeText(pair[1], flag != nil && flag.IsSlice()); err != nil {
+			l.addFileProblem(key, "%s %v", name, err)
+		} else {
+			values[name] = fileValue{text, fmt.Sprintf("in %s, line %d", l.filePath, key.Line)}
+		}
+	}
+	return values
+}
+
+func (l *Loader) addFileProblem(node *yaml.Node, format string, args ...any) {
+	l.problems = append(l.problems, fmt.Sprintf("%s, line %d: ", l.filePath, node.Line)+fmt.Sprintf(format, args...))
+}
+
+// nodeText returns a single value. If allowList is set, node can also be a YAML list, whose items nodeText separates by commas.
+func nodeText(node *yaml.Node, allowList bool) (text string, err error) {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
 	switch {
 	case node.Kind == yaml.SequenceNode && allowList:
-		texts := make([]string, 0, len(node.Content))
-		for _, item := range node.Content {
-			text, err := nodeValue(item, false)
-			if err != nil {
-				return nil, err
+		items := make([]string, len(node.Content))
+		for i, item := range node.Content {
+			if items[i], err = nodeText(item, false); err != nil {
+				return "", err
 			}
-			texts = append(texts, text.(string))
 		}
-		return texts, nil
+		return strings.Join(items, ","), nil
 	case node.Kind != yaml.ScalarNode:
-		return nil, errors.New("takes a single value")
+		return "", errors.New("takes a single value")
 	case node.ShortTag() == "!!null":
-		return nil, errors.New(`has no value; remove the line, or write "" for an empty value`)
+		return "", errors.New(`has no value; remove the line, or write "" for an empty value`)
 	}
 	return node.Value, nil
 }

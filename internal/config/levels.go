@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 // components are the parts of the program that can have their own log level. Their log lines contain the name with the key "component".
@@ -17,83 +18,58 @@ var errInvalidLevel = errors.New("must be debug, info, warn or error, or a list 
 
 // Levels contains the lowest level that is logged, for each component. [Levels.Set] can change the levels while loggers use them.
 type Levels struct {
-	general     slog.LevelVar             // for log lines without a component
-	byComponent map[string]*slog.LevelVar // by the name of the component
-}
-
-func newLevels() *Levels {
-	l := &Levels{byComponent: map[string]*slog.LevelVar{}}
-	for _, name := range components {
-		l.byComponent[name] = new(slog.LevelVar)
-	}
-	return l
+	current atomic.Pointer[map[string]slog.Level] // a result of parseLevels
 }
 
 // Set changes the levels to the value of --log-level. If the value is wrong, all levels become info.
 func (l *Levels) Set(text string) {
-	general, byComponent, err := parseLevels(text)
-	if err != nil {
-		general = slog.LevelInfo
-	}
-	l.general.Set(general)
-	for name, level := range l.byComponent {
-		if v, ok := byComponent[name]; ok {
-			level.Set(v)
-		} else {
-			level.Set(general)
-		}
-	}
+	levels, _ := parseLevels(text)
+	l.current.Store(&levels)
 }
 
-// parseLevels parses a list such as "info,listener=debug". general is the level of all components that are not in the list; it is info if
-// the list contains only components.
-func parseLevels(text string) (general slog.Level, byComponent map[string]slog.Level, err error) {
-	byComponent = map[string]slog.Level{}
-	hasGeneral := false
+// parseLevels parses a list such as "info,listener=debug" into levels by component. The level of "" is that of all other lines.
+func parseLevels(text string) (map[string]slog.Level, error) {
+	levels := map[string]slog.Level{}
 	for part := range strings.SplitSeq(text, ",") {
 		component, levelName, hasComponent := strings.Cut(strings.TrimSpace(part), "=")
 		if !hasComponent {
-			levelName = component
+			component, levelName = "", component
 		}
 		level, ok := map[string]slog.Level{
 			"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
 		}[levelName]
-		switch {
-		case !ok:
-			return 0, nil, errInvalidLevel
-		case hasComponent && !slices.Contains(components, component):
-			return 0, nil, fmt.Errorf("has a level for %q; the components are %s", component, strings.Join(components, ", "))
-		case hasComponent:
-			byComponent[component] = level
-		case hasGeneral:
-			return 0, nil, errInvalidLevel
-		default:
-			general, hasGeneral = level, true
+		if _, isRepeated := levels[component]; !ok || isRepeated {
+			return nil, errInvalidLevel
 		}
+		if hasComponent && !slices.Contains(components, component) {
+			return nil, fmt.Errorf("has a level for %q; the components are %s", component, strings.Join(components, ", "))
+		}
+		levels[component] = level
 	}
-	return general, byComponent, nil
+	return levels, nil
 }
 
-// levelHandler drops log records that are below the lowest level for the logger's component, and passes the others to Handler. The
-// component is the value of the logger's attribute "component".
+// levelHandler drops log records that are below the lowest level for the logger's component, and passes the others to Handler.
 type levelHandler struct {
 	slog.Handler // writes records of all levels
 
-	levels *Levels
-	level  *slog.LevelVar // lowest level for the logger's component; points into levels
+	levels    *Levels
+	component string // the value of the logger's attribute "component"
 }
 
 // Enabled implements [slog.Handler].
 func (h levelHandler) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= h.level.Level()
+	levels := *h.levels.current.Load()
+	if lowest, ok := levels[h.component]; ok {
+		return level >= lowest
+	}
+	return level >= levels[""] // info if there is none
 }
 
 // WithAttrs implements [slog.Handler].
 func (h levelHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	for _, a := range attrs {
-		if level, ok := h.levels.byComponent[a.Value.String()]; ok && a.Key == "component" {
-			h.level = level
-		}
+	if i := slices.IndexFunc(attrs, func(a slog.Attr) bool { return a.Key == "component" }); i >= 0 {
+		h.component = attrs[i].Value.String()
 	}
 	h.Handler = h.Handler.WithAttrs(attrs)
 	return h

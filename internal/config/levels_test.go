@@ -39,7 +39,7 @@ func TestLevelsOfComponents(t *testing.T) {
 		}
 	}
 	for _, wrong := range []string{"", "loud", "info,warn", "info,listener=loud", "info,nobody=debug", "info,", "=debug"} {
-		if _, _, err := parseLevels(wrong); err == nil {
+		if _, err := parseLevels(wrong); err == nil {
 			t.Errorf("%q is accepted", wrong)
 		}
 	}

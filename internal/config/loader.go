@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -9,6 +10,9 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
 
 // Error contains all problems with the settings.
@@ -23,15 +27,18 @@ func (e *Error) Error() string { return strings.Join(e.Problems, "\n") }
 // value, and collects problems. Use a Loader for one parse only, and in one goroutine.
 type Loader struct {
 	lookupEnv  func(string) (string, bool)
+	filePath   string
 	fileValues map[string]fileValue // settings in the config file, by flag name
 	envVars    map[string]string    // names of the environment variables, by flag name
 	origins    map[string]string    // origin of each value, by flag name; values from the command line have no entry
-	hasProblem map[string]bool      // whether there is a problem with a setting, by flag name
+	texts      map[string]string    // single values before they are parsed, by flag name
+	hasProblem map[string]bool      // by the name that messages give a setting
 	problems   []string             // one line for each problem
 
-	entries    []*entryLoader // the list "outboxes" of the config file
-	database   *Database      // the command's settings of PostgreSQL, once they are checked
-	entryLabel string         // in the Loader of an entry, its name for messages, such as `outbox "billing"`
+	entries    []*fileEntry // the list "outboxes" of the config file
+	allEntries []Entry      // the result of Database.Entries, before --outbox has chosen one
+	database   *Database    // the command's settings of PostgreSQL, once they are checked
+	pools      map[Source]*pgxpool.Config
 }
 
 // durationHint is the reason for rejecting a duration that can't be parsed.
@@ -44,10 +51,8 @@ const onCommandLine, inEnvironment, byDefault = "on the command line", "in the e
 // NewLoader returns a Loader that reads environment variables with lookupEnv, for example [os.LookupEnv].
 func NewLoader(lookupEnv func(string) (string, bool)) *Loader {
 	return &Loader{
-		lookupEnv:  lookupEnv,
-		envVars:    map[string]string{},
-		origins:    map[string]string{},
-		hasProblem: map[string]bool{},
+		lookupEnv: lookupEnv, envVars: map[string]string{}, origins: map[string]string{}, texts: map[string]string{},
+		hasProblem: map[string]bool{}, pools: map[Source]*pgxpool.Config{},
 	}
 }
 
@@ -83,14 +88,10 @@ func (l *Loader) Parser(cli any, options ...kong.Option) (*kong.Kong, error) {
 
 // Err returns an *[Error] with all problems, or nil if there are none.
 func (l *Loader) Err() error {
-	problems := slices.Clone(l.problems)
-	for _, e := range l.entries {
-		problems = append(problems, e.problems...)
-	}
-	if len(problems) == 0 {
+	if len(l.problems) == 0 {
 		return nil
 	}
-	return &Error{Problems: problems}
+	return &Error{Problems: l.problems}
 }
 
 // AddProblem adds a problem with the value of a flag, for example:
@@ -99,29 +100,33 @@ func (l *Loader) Err() error {
 //
 // reason is the part after the colon. AddProblem masks passwords in value, but not in reason. It keeps only the first problem of each flag.
 func (l *Loader) AddProblem(flag string, value any, reason string) {
-	if l.hasProblem[flag] {
-		return
+	l.add(l.fullName(flag), value, l.originOf(flag), reason)
+}
+
+func (l *Loader) add(name string, value any, origin, reason string) {
+	if !l.hasProblem[name] {
+		l.hasProblem[name] = true
+		l.problems = append(l.problems, fmt.Sprintf("%s is %s, %s: %s", name, formatValue(value), origin, reason))
 	}
-	l.hasProblem[flag] = true
-	l.problems = append(l.problems, fmt.Sprintf("%s is %s, %s: %s", l.fullName(flag), formatValue(value), l.originOf(flag), reason))
+}
+
+// formatValue formats a value for error messages. Text is quoted, its passwords are masked, and its length is limited.
+func formatValue(value any) string {
+	if text, ok := value.(string); ok {
+		return fmt.Sprintf("%.200q", connection.Redact(text))
+	}
+	return fmt.Sprint(value)
 }
 
 // CheckOneOf adds a problem unless value is one of the choices.
 func (l *Loader) CheckOneOf(flag, value string, choices ...string) {
-	for _, c := range choices {
-		if value == c {
-			return
-		}
+	if last := len(choices) - 1; !slices.Contains(choices, value) {
+		l.AddProblem(flag, value, "must be "+strings.Join(choices[:last], ", ")+" or "+choices[last])
 	}
-	last := len(choices) - 1
-	l.AddProblem(flag, value, "must be "+strings.Join(choices[:last], ", ")+" or "+choices[last])
 }
 
-// fullName returns the names of a flag and of its environment variable: "--flag (VARIABLE)". For an entry it names the outbox instead.
+// fullName returns the names of a flag and of its environment variable: "--flag (VARIABLE)".
 func (l *Loader) fullName(flag string) string {
-	if l.entryLabel != "" {
-		return flag + " of " + l.entryLabel
-	}
 	if variable := l.envVars[flag]; variable != "" {
 		return fmt.Sprintf("--%s (%s)", flag, variable)
 	}
@@ -130,10 +135,7 @@ func (l *Loader) fullName(flag string) string {
 
 // originOf returns where the value of a flag came from, such as "in the environment".
 func (l *Loader) originOf(flag string) string {
-	if origin, ok := l.origins[flag]; ok {
-		return origin
-	}
-	return onCommandLine
+	return cmp.Or(l.origins[flag], onCommandLine)
 }
 
 // Resolve implements [kong.Resolver]. Kong calls it for each flag that is not on the command line. It returns the value from the
@@ -147,7 +149,7 @@ func (l *Loader) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 	}
 	if v, ok := l.fileValues[flag.Name]; ok {
 		l.origins[flag.Name] = v.origin
-		return v.value, nil
+		return v.text, nil
 	}
 	l.origins[flag.Name] = byDefault
 	return nil, nil
@@ -165,6 +167,7 @@ func newMapper[T any](l *Loader, parse func(text string) (T, error), reason stri
 			return err
 		}
 		text := token.String()
+		l.texts[ctx.Value.Name] = text
 		value, err := parse(text)
 		if err != nil {
 			l.AddProblem(ctx.Value.Name, text, reason)
@@ -190,19 +193,14 @@ func (m boolMapper) Decode(ctx *kong.DecodeContext, target reflect.Value) error 
 // IsBool implements [kong.BoolMapper], so that kong does not require a value.
 func (boolMapper) IsBool() bool { return true }
 
-// listMapper returns a kong mapper that appends the items of a flag to a slice. The value is a list from the config file, or text that
-// split divides into items.
+// listMapper returns a kong mapper that appends the items of a flag to a slice. split divides the value into items.
 func listMapper(split func(string) []string) kong.MapperFunc {
 	return func(ctx *kong.DecodeContext, target reflect.Value) error {
 		token, err := ctx.Scan.PopValue(ctx.Value.Name)
 		if err != nil {
 			return err
 		}
-		items, ok := token.Value.([]string)
-		if !ok {
-			items = split(token.String())
-		}
-		target.Set(reflect.AppendSlice(target, reflect.ValueOf(items)))
+		target.Set(reflect.AppendSlice(target, reflect.ValueOf(split(token.String()))))
 		if target.Len() == 0 {
 			target.SetZero() // so that an empty value equals none when settings are compared
 		}

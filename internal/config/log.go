@@ -13,9 +13,9 @@ import (
 // terminal, and otherwise one JSON object per line. Text on a terminal is colored unless noColor is set. Users turn colors off with the
 // environment variable NO_COLOR (https://no-color.org).
 func (g *Log) Logger(w io.Writer, noColor bool) (*slog.Logger, *Levels) {
-	levels := newLevels()
+	levels := new(Levels)
 	levels.Set(g.LogLevel)
-	return slog.New(levelHandler{Handler: g.handler(w, noColor), levels: levels, level: &levels.general}), levels
+	return slog.New(levelHandler{Handler: g.handler(w, noColor), levels: levels}), levels
 }
 
 // handler returns a handler for the configured format that writes records of all levels.

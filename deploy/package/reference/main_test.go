@@ -28,7 +28,8 @@ func TestExampleConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, want := parseRun(t, "--config", path), parseRun(t)
-	want.Config = path
+	want.File.Config = path
+	got.Configs, want.Configs = nil, nil // they follow from the other fields, and contain functions
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("with the file the settings are\n%+v\nwithout it\n%+v", got, want)
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
-	"github.com/outbox-relay/outbox-relay/relay"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -35,9 +34,9 @@ const (
 // newOperatorHandler returns the handler of the HTTP API and of the operations page. The caller calls closePool when the handler is no longer
 // used.
 func (c *RunCommand) newOperatorHandler(
-	ctx context.Context, relayConfig *relay.Config, mon *monitor, log *slog.Logger,
+	ctx context.Context, instance string, mon *monitor, log *slog.Logger,
 ) (handler http.Handler, closePool func(), err error) {
-	pools, err := c.newOperatorPools(ctx, relayConfig)
+	pools, err := c.newOperatorPools(ctx, instance)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,20 +74,17 @@ func (c *RunCommand) newOperatorHandler(
 	return mux, func() { closePools(pools) }, nil
 }
 
-// newOperatorPools returns the connection pool of the API and the operations page for each entry of the list of outboxes, or one pool if
-// there is no list. Entries of one database get the same pool. A pool connects at the first request. The caller calls closePools.
-func (c *RunCommand) newOperatorPools(ctx context.Context, relayConfig *relay.Config) (pools []*pgxpool.Pool, err error) {
-	entries, schema := relayConfig.Outboxes, c.Schema
-	if len(entries) == 0 {
-		entries = []relay.Outbox{{Database: relayConfig.Database}}
-	}
+// newOperatorPools returns the connection pool of the API and the operations page for each of c.Configs. Those of one database get the
+// same pool. A pool connects at the first request. The caller calls closePools.
+func (c *RunCommand) newOperatorPools(ctx context.Context, instance string) (pools []*pgxpool.Pool, err error) {
+	schema := c.Schema
 	if c.HasMany() {
 		schema = "*"
 	}
 	byDatabase := map[*pgxpool.Config]*pgxpool.Pool{}
-	for _, e := range entries {
+	for _, e := range c.Configs {
 		if byDatabase[e.Database] == nil {
-			poolConfig := connection.ForRelay(e.Database, sql.ApplicationName(schema, relayConfig.Instance))
+			poolConfig := connection.ForRelay(e.Database, sql.ApplicationName(schema, instance))
 			connection.FollowPrimary(poolConfig)
 			if !c.HasMany() { // a request may come before the relay has checked the schema
 				poolConfig.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return sql.CheckOwner(ctx, conn, c.Schema) }

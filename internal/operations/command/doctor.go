@@ -26,7 +26,6 @@ type DoctorCommand struct {
 	config.File     `group:"General:"`
 	config.Database `group:"PostgreSQL:"`
 	config.Choice   `group:"PostgreSQL:"`
-	config.Broker   `group:"RabbitMQ:"`
 	config.Relay    `group:"Relay:"`
 }
 
@@ -71,9 +70,9 @@ func (c *DoctorCommand) examineOne(ctx context.Context) ([]setup.Finding, error)
 
 // options returns the options for checking the outbox of an entry in a schema.
 func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Options, err error) {
-	b := e.Broker(c.Broker)
+	b := c.ConfigOf(e)
 	o = doctor.Options{
-		Schema: schema, IsMatch: sql.IsPattern(e.Schema), ScanInterval: cmp.Or(e.ScanInterval, c.ScanInterval),
+		Schema: schema, IsMatch: sql.IsPattern(e.Schema), ScanInterval: b.ScanInterval,
 		Broker: publisher.Options{
 			URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
 			Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey,
@@ -81,12 +80,12 @@ func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Option
 			Logger: slog.New(slog.DiscardHandler),
 		},
 	}
-	if o.DatabaseConfig, err = singleConnConfig(e.Database.PoolConfig("database-url")); err != nil || c.Wake != "notify" {
+	if o.DatabaseConfig, err = singleConnConfig(e.Database.PoolConfig()); err != nil || c.Wake != "notify" {
 		return o, err
 	}
 	o.ListenConfig = o.DatabaseConfig
 	if listen := e.ListenSource(&c.Relay); listen != (config.Source{}) {
-		o.ListenConfig, err = singleConnConfig(listen.PoolConfig("listen-url"))
+		o.ListenConfig, err = singleConnConfig(listen.PoolConfig())
 	}
 	return o, err
 }

@@ -61,11 +61,13 @@ func (c *DoctorCommand) examineAll(ctx context.Context) (findings []setup.Findin
 
 // examineBrokers returns the findings about RabbitMQ for each entry.
 func (c *DoctorCommand) examineBrokers(ctx context.Context, entries []config.Entry, options map[string]doctor.Options) []setup.Finding {
-	type destination struct{ urls, urlFile, exchange string }
+	type destination struct {
+		broker   config.Source
+		exchange string
+	}
 	sharing := map[destination][]int{} // indexes of entries
 	for i, e := range entries {
-		b := e.Broker(c.Broker)
-		d := destination{strings.Join(b.AMQPURLs, ","), b.AMQPURLFile, b.Exchange}
+		d := destination{e.AMQP, c.ConfigOf(&e).Exchange}
 		sharing[d] = append(sharing[d], i)
 	}
 	findings := make([][]setup.Finding, len(entries))

@@ -48,7 +48,11 @@ func (r *reloader) reload() {
 	if newSettings.ScanInterval != r.current.ScanInterval {
 		changed = true
 		r.log.Info("scan interval changed", "scan_interval", newSettings.ScanInterval, "was", r.current.ScanInterval)
-		r.relay.SetScanInterval(newSettings.ScanInterval)
+		for _, e := range r.current.Entries() {
+			if e.ScanInterval == 0 { // it has none of its own
+				r.relay.SetScanInterval(e.Name, newSettings.ScanInterval)
+			}
+		}
 		r.current.ScanInterval = newSettings.ScanInterval
 	}
 	if newSettings.LogLevel != r.current.LogLevel {
@@ -62,7 +66,7 @@ func (r *reloader) reload() {
 		r.log.Warn("changed settings need a restart: only scan-interval and log-level change while the relay runs", "settings", names)
 	}
 	if !changed {
-		r.log.Info("settings read again: nothing has changed", "config", r.current.Config)
+		r.log.Info("settings read again: nothing has changed", "config", r.current.File.Config)
 	}
 }
 
@@ -74,8 +78,8 @@ func differingSettings(a, b *config.Settings) (names []string) {
 			field := a.Type().Field(i)
 			if field.Anonymous {
 				compare(a.Field(i), b.Field(i))
-			} else if !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()) {
-				names = append(names, field.Tag.Get("name"))
+			} else if name := field.Tag.Get("name"); name != "" && !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()) {
+				names = append(names, name)
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -9,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -27,21 +25,19 @@ type RunCommand struct {
 // old is an error, unless it is one of many.
 func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	log := env.Log
-	relayConfig, err := c.relayConfig()
-	if err != nil {
-		return err
-	}
-	trace, closeTracer, err := c.newTracer(ctx, relayConfig.Instance, componentLogger(log, "tracing"))
+	instance := connection.InstanceName(false)
+	trace, closeTracer, err := c.newTracer(ctx, instance, componentLogger(log, "tracing"))
 	if err != nil {
 		return err
 	}
 	defer closeTracer()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	relayConfig.Logger, relayConfig.Registerer, relayConfig.Trace = log, registry, trace
-	// So "systemctl start" fails if the schema is wrong, but does not wait for a database that is down.
-	relayConfig.OnStart = func() { notifySystemd(log, daemon.SdNotifyReady) }
-	r, err := relay.New(*relayConfig)
+	r, err := relay.New(relay.Options{
+		Instance: instance, Logger: log, Registerer: registry, Trace: trace,
+		// So "systemctl start" fails if the schema is wrong, but does not wait for a database that is down.
+		OnStart: func() { notifySystemd(log, daemon.SdNotifyReady) },
+	}, c.Configs...)
 	if err != nil {
 		return err
 	}
@@ -59,7 +55,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		}
 		httpLog := componentLogger(log, "http")
 		mon := &monitor{registry: registry, relay: r, settings: &c.Relay}
-		handler, closePool, err := c.newOperatorHandler(ctx, relayConfig, mon, httpLog)
+		handler, closePool, err := c.newOperatorHandler(ctx, instance, mon, httpLog)
 		if err != nil {
 			return err
 		}
@@ -69,7 +65,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		})
 	}
 
-	log.Info("starting", "version", ThisBuild().Version, "instance", relayConfig.Instance, "schema", c.Schema, "exchange", c.Exchange,
+	log.Info("starting", "version", ThisBuild().Version, "instance", instance, "schema", c.Schema, "exchange", c.Exchange,
 		"wake", c.Wake, "scan_interval", c.ScanInterval, "http", c.HTTPAddr)
 	reloader := &reloader{current: c.Settings, env: env, relay: r, log: log}
 	goroutines.Go(func() { reloader.run(serveCtx, env.Hangups) })
@@ -78,67 +74,6 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 
 // componentLogger returns a logger that adds the name of a component to each line.
 func componentLogger(log *slog.Logger, name string) *slog.Logger { return log.With("component", name) }
-
-// relayConfig converts the settings to the configuration of the package relay.
-func (c *RunCommand) relayConfig() (*relay.Config, error) {
-	r := &relay.Config{
-		Schema: c.Schema, Instance: connection.InstanceName(false),
-		ReadAMQPURLs: c.ReadAMQPURLs, AMQPCAFile: c.AMQPCAFile, AMQPCertFile: c.AMQPCertFile, AMQPKeyFile: c.AMQPKeyFile,
-		Exchange: c.Exchange, UseDefaultExchange: c.Exchange == "", ExchangeType: c.ExchangeType, SkipExchangeDeclare: c.ExchangeType == "",
-		RoutingKey: c.RoutingKey, DelayedExchanges: c.DelayedExchanges, Unroutable: relay.UnroutablePolicy(c.Unroutable),
-		PollOnly: c.Wake == "none", ContinueAfterDead: c.AfterDead == "continue",
-		ScanInterval: c.ScanInterval, BatchSize: c.BatchSize, MaxEventBytes: c.MaxEventBytes, Lease: c.Lease, ConfirmTimeout: c.ConfirmTimeout,
-		MaxAttempts: c.MaxAttempts, BackoffBase: c.BackoffBase, BackoffMax: c.BackoffMax,
-		Retention: cmp.Or(c.Retention, relay.None), Grace: cmp.Or(c.Grace, relay.None),
-	}
-	var err error
-	if r.Database, err = c.PoolConfig(); err != nil {
-		return nil, err
-	}
-	r.Database.ConnConfig.AfterConnect = nil // the relay prepares its sessions itself
-	if c.HasListenURL() {
-		if r.Listen, err = c.ListenURLConfig(); err != nil {
-			return nil, err
-		}
-		r.Listen.ConnConfig.AfterConnect = nil
-	}
-	r.Outboxes, err = c.relayOutboxes()
-	return r, err
-}
-
-// relayOutboxes converts the list of outboxes. Entries with the same URL get the same pointer, so that they share their connections.
-func (c *RunCommand) relayOutboxes() (outboxes []relay.Outbox, err error) {
-	pools := map[config.Source]*pgxpool.Config{}
-	poolConfig := func(source config.Source, flag string) (*pgxpool.Config, error) {
-		if pools[source] == nil {
-			pool, err := source.PoolConfig(flag)
-			if err != nil {
-				return nil, err
-			}
-			pool.ConnConfig.AfterConnect = nil // the relay prepares its sessions itself
-			pools[source] = pool
-		}
-		return pools[source], nil
-	}
-	for _, e := range c.Outboxes {
-		o := relay.Outbox{Name: e.Name, Schema: e.Schema, RoutingKey: e.RoutingKey, ScanInterval: e.ScanInterval}
-		if e.HasAMQPURL() {
-			o.ReadAMQPURLs = e.Broker(c.Broker).ReadAMQPURLs
-		}
-		if e.Exchange != nil {
-			o.Exchange, o.UseDefaultExchange = *e.Exchange, *e.Exchange == ""
-		}
-		o.Database, err = poolConfig(e.Database, "database-url")
-		if listen := e.ListenSource(&c.Relay); err == nil && listen != (config.Source{}) {
-			o.Listen, err = poolConfig(listen, "listen-url")
-		}
-		if err != nil {
-			return nil, fmt.Errorf("outbox %q: %w", e.Name, err)
-		}
-		outboxes = append(outboxes, o)
-	}
-	return outboxes, nil
-}
 
 // notifySystemd sends a state to systemd, if systemd has started this process with Type=notify.
 func notifySystemd(log *slog.Logger, state string) {

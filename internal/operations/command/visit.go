@@ -163,7 +163,7 @@ func groupByServer(entries []config.Entry) (servers []*server, err error) {
 	for i := range entries {
 		e := &entries[i]
 		name := e.OutboxName(e.Schema)
-		c, err := singleConnConfig(e.Database.PoolConfig("database-url"))
+		c, err := singleConnConfig(e.Database.PoolConfig())
 		if err != nil {
 			return nil, fmt.Errorf("outbox %q: %w", name, err)
 		}

@@ -45,15 +45,15 @@ func TestURLFiles(t *testing.T) {
 	write("database", "postgres://bob:third@two/shop")
 	want("two", "bob", "third")
 	write("database", "")
-	if err := c.BeforeConnect(t.Context(), c.ConnConfig.Copy()); err == nil || !strings.Contains(err.Error(), database+": is empty") {
+	if err := c.BeforeConnect(t.Context(), c.ConnConfig.Copy()); err == nil || !strings.Contains(err.Error(), database+" is empty") {
 		t.Errorf("an empty file: %v", err)
 	}
 
-	if urls, err := s.ReadAMQPURLs(); err != nil || len(urls) != 2 || urls[0] != "amqp://ann:first@one" {
+	if urls, err := s.Configs[0].ReadAMQPURLs(); err != nil || len(urls) != 2 || urls[0] != "amqp://ann:first@one" {
 		t.Errorf("%q, %v", urls, err)
 	}
 	write("broker", "amqp://ann:second@one")
-	if urls, err := s.ReadAMQPURLs(); err != nil || len(urls) != 1 || urls[0] != "amqp://ann:second@one" {
+	if urls, err := s.Configs[0].ReadAMQPURLs(); err != nil || len(urls) != 1 || urls[0] != "amqp://ann:second@one" {
 		t.Errorf("%q, %v", urls, err)
 	}
 }
@@ -66,8 +66,8 @@ func TestWrongURLFiles(t *testing.T) {
 			want  string
 		}{
 			{[]string{"--" + flag + "-file=/nonexistent"}, "can't be read"},
-			{[]string{"--" + flag + "-file=" + wrong}, "the value in this file "},
-			{[]string{"--" + flag + "-file=" + wrong, "--" + flag + "=" + url}, "must not be set together with --" + flag},
+			{[]string{"--" + flag + "-file=" + wrong}, `-file (`},
+			{[]string{"--" + flag + "-file=" + wrong, "--" + flag + "=" + url}, "must not be set together with"},
 		} {
 			_, err := parse(t, nil, test.flags...)
 			if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "s3cret") {
