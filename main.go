@@ -78,6 +78,13 @@ func run(ctx context.Context, args []string, lookupEnv func(string) (string, boo
 		defer signal.Stop(hangups)
 		env.Hangups, env.ReloadSettings = hangups, func() (*config.Settings, error) { return reloadSettings(args, lookupEnv) }
 	}
+	for _, v := range config.FindUnknownVariables(os.Environ()) {
+		if isRelay {
+			env.Log.Warn("unknown environment variable is ignored", "variable", v.Name, "remedy", v.Advice)
+		} else {
+			fmt.Fprintf(stderr, "outbox-relay: warning: unknown environment variable %s is ignored; %s\n", v.Name, v.Advice)
+		}
+	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	if err := parsed.Run(env); err != nil {
 		if _, ok := errors.AsType[*command.UsageError](err); ok {
