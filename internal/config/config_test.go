@@ -297,6 +297,7 @@ func TestURLsFromElsewhere(t *testing.T) {
 		{"DATABASE_URL", "postgres://app:12/s3cr3t@db/shop", "an @ in the wrong place"},
 		{"DATABASE_URL", "postgres://db/shop?user=app@server&password=s3cr3t", ""},
 		{"DATABASE_URL", "postgres://app:12@s3cr3t@db/shop", "an @ in the wrong place"},
+		{"DATABASE_URL", "postgres://app:s3cr3t@db/shop?schema=public", "remove it; --schema names"},
 		{"DATABASE_URL", "postgresql+psycopg://app:s3cr3t@db/shop", "must begin with postgres://"},
 		{"DATABASE_URL", "jdbc:postgresql://db/shop?user=app&password=s3cr3t", "must begin with postgres://"},
 		{"DATABASE_URL", "amqp://app:s3cr3t@mq/", "must begin with postgres://"},

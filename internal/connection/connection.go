@@ -83,6 +83,7 @@ func ExplainError(err error) error {
 			"28P01": "; correct the user or its password",
 			"3D000": "; correct the database's name, or create it",
 			"42501": "; grant connect on the database to the user",
+			"42704": "; remove this parameter from the URL",
 			"53300": "; raise the connection limit of the role, the database or the server (max_connections)",
 		}[pgErr.Code]
 	}

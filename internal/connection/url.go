@@ -44,6 +44,9 @@ func ParseDatabaseURL(text string) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, errors.New(redactParseError(err.Error()))
 	}
+	if _, ok := config.ConnConfig.RuntimeParams["schema"]; ok { // as in the URLs of Prisma
+		return nil, errors.New("has the parameter schema, which PostgreSQL does not know: remove it; --schema names the schema of the outbox")
+	}
 	PrepareSessions(config.ConnConfig)
 	return config, nil
 }
