@@ -1,7 +1,9 @@
 # The commands for development. Each works in a clean checkout. `make help` lists them.
 
 VERSION  := $(shell scripts/version)
-LDFLAGS  := -X github.com/outbox-relay/outbox-relay/internal/operations/command.version=$(VERSION)
+COMMIT   := $(shell test -e .git && git describe --always --exclude='*' --abbrev=40 --dirty 2>/dev/null)
+COMMAND  := github.com/outbox-relay/outbox-relay/internal/operations/command
+LDFLAGS  := -X $(COMMAND).version=$(VERSION) -X $(COMMAND).commit=$(COMMIT)
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help

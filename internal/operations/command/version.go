@@ -1,14 +1,14 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"runtime/debug"
 )
 
-// version is set by the linker: -ldflags "-X github.com/outbox-relay/outbox-relay/internal/operations/command.version=1.2.3". If it is empty,
-// ThisBuild uses the version that the go command has recorded.
-var version string
+// The linker sets these (see LDFLAGS in the Makefile). If one is empty, ThisBuild uses what the go command has recorded.
+var version, commit string
 
 // Build describes how a program was built.
 type Build struct {
@@ -19,28 +19,20 @@ type Build struct {
 
 // ThisBuild returns the build information of the running program.
 func ThisBuild() Build {
-	b := Build{Version: version}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return b
+		return Build{Version: version, Commit: commit}
 	}
-	b.Go = info.GoVersion
-	if b.Version == "" {
-		b.Version = info.Main.Version
-	}
-	dirty := ""
+	var revision, dirty string
 	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":
-			b.Commit = s.Value
+			revision = s.Value
 		case s.Key == "vcs.modified" && s.Value == "true":
 			dirty = "-dirty"
 		}
 	}
-	if b.Commit != "" {
-		b.Commit += dirty
-	}
-	return b
+	return Build{Version: cmp.Or(version, info.Main.Version), Commit: cmp.Or(commit, revision+dirty), Go: info.GoVersion}
 }
 
 // VersionCommand prints the version of the program.
@@ -48,16 +40,15 @@ type VersionCommand struct {
 	Output
 }
 
-// Run prints the version, the commit and the version of Go.
+// Run prints the version, the commit if the build has recorded it, and the version of Go.
 func (c *VersionCommand) Run(env *Env) error {
 	b := ThisBuild()
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(b)
 	}
-	commit := b.Commit
-	if commit == "" {
-		commit = "unknown"
+	if b.Commit != "" {
+		b.Version += "\ncommit " + b.Commit
 	}
-	_, err := fmt.Fprintf(env.Stdout, "outbox-relay %s\ncommit %s\n%s\n", b.Version, commit, b.Go)
+	_, err := fmt.Fprintf(env.Stdout, "outbox-relay %s\n%s\n", b.Version, b.Go)
 	return err
 }
