@@ -14,7 +14,7 @@ const (
 	gcPercent = 300
 	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to four times its live size,
 	// which is too much when events are large.
-	memoryLimit = 96 << 20
+	memoryLimit = 64 << 20
 )
 
 // configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them. Until ctx is done,
