@@ -22,7 +22,7 @@ func TestPageOfMetrics(t *testing.T) {
 		slices.Sort(names)
 		return slices.Compact(names)
 	}
-	inCode := read("dispatcher/metrics.go", "relay/gauges.go", "relay/members.go")
+	inCode := read("dispatcher/metrics.go", "relay/gauges.go")
 	onPage := read("docs/operations.md")
 	if len(inCode) < 15 {
 		t.Errorf("only %d metrics in the code", len(inCode))

@@ -26,6 +26,17 @@ func TestMissingSchemaSaysMigrate(t *testing.T) {
 	}
 }
 
+func TestLogSaysWhenOneOfManyOutboxesIsMigrated(t *testing.T) {
+	t.Parallel()
+	o := newEmptyOutbox(t, "tenant_a")
+	o.exec("create schema tenant_a")
+	relay := o.relay("--schema=tenant_*", "--scan-interval=100ms")
+	relay.says("outbox can't be served: the others go on", "tenant_a", "not migrated")
+	o.migrate()
+	relay.says("outbox can be served now", "tenant_a")
+	relay.stop()
+}
+
 // A server that is away when the relay starts, or goes away later, is waited for, and /readyz says for which.
 func TestOutagesAreWaitedOut(t *testing.T) {
 	t.Parallel()
@@ -46,6 +57,9 @@ func TestOutagesAreWaitedOut(t *testing.T) {
 			relay.notReady(part)
 			proxy.Resume(t)
 			relay.ready()
+			if server == "PostgreSQL" {
+				relay.says("database works again")
+			}
 			o.reconcile(l, c)
 
 			for range 2 {
