@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/periodic"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -68,7 +67,11 @@ func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 	defer connections.Wait()
 	connectionsCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()
-	connections.Go(func() { periodic.Run(connectionsCtx, periodic.EachSecond(primary.Check)) })
+	connections.Go(func() {
+		for ; connectionsCtx.Err() == nil; sleep(connectionsCtx, time.Second, nil) {
+			primary.Check(connectionsCtx)
+		}
+	})
 	if c := d.poolConfig.ConnConfig; d.entries[0].Wake == "notify" {
 		d.listener = listener.New(listener.Options{
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {

@@ -4,8 +4,7 @@ import (
 	"context"
 	"runtime/debug"
 	"runtime/metrics"
-
-	"github.com/outbox-relay/outbox-relay/internal/periodic"
+	"time"
 )
 
 const (
@@ -23,16 +22,19 @@ func configureGC(ctx context.Context, lookupEnv func(string) (string, bool)) {
 	if _, set := lookupEnv("GOGC"); !set {
 		debug.SetGCPercent(gcPercent)
 	}
-	if _, set := lookupEnv("GOMEMLIMIT"); !set {
-		limit := debug.SetMemoryLimit(-1)
-		adjust := func(context.Context) {
-			if needed := max(memoryLimit, neededMemory()); needed != limit {
-				limit = needed
-				debug.SetMemoryLimit(limit)
-			}
+	if _, set := lookupEnv("GOMEMLIMIT"); set {
+		return
+	}
+	for limit := int64(0); ; {
+		if needed := max(memoryLimit, neededMemory()); needed != limit {
+			limit = needed
+			debug.SetMemoryLimit(limit)
 		}
-		adjust(ctx)
-		periodic.Run(ctx, periodic.EachSecond(adjust))
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
 	}
 }
 
