@@ -55,7 +55,7 @@ type Config struct {
 	BackoffMax     time.Duration `name:"backoff-max" env:"OUTBOX_BACKOFF_MAX" default:"17m" placeholder:"DURATION" help:"Longest wait between two attempts."`
 	ConfirmTimeout time.Duration `name:"confirm-timeout" env:"OUTBOX_CONFIRM_TIMEOUT" default:"30s" placeholder:"DURATION" help:"How long to wait for RabbitMQ to confirm an event."`
 	Retention      time.Duration `name:"retention" env:"OUTBOX_RETENTION" default:"72h" placeholder:"DURATION" help:"How long to keep PUBLISHED events; 0 deletes them within seconds."`
-	Grace          time.Duration `name:"grace" env:"OUTBOX_GRACE" default:"20s" placeholder:"DURATION" help:"Maximum time that the relay still runs when it is to stop, to wait for outstanding confirms and to mark their events."`
+	Grace          time.Duration `name:"grace" env:"OUTBOX_GRACE" default:"20s" placeholder:"DURATION" help:"Maximum time that the relay still runs after SIGTERM, to wait for outstanding confirms and to mark their events."`
 }
 
 // NewConfig returns the default settings for the outbox in the schema "outbox". Get database from [pgxpool.ParseConfig], or from the method

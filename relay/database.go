@@ -88,9 +88,9 @@ func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 	return d.running.Wait()
 }
 
-// searchSchemas starts an outbox for each new schema that matches the pattern, and stops those whose schema is gone.
-func (pattern *outbox) searchSchemas(ctx context.Context) error {
-	r, e := pattern.relay, pattern.entry
+// searchSchemas starts an outbox for each new schema that matches the pattern o, and stops those whose schema is gone.
+func (o *outbox) searchSchemas(ctx context.Context) error {
+	r, e := o.relay, o.entry
 	searchCtx, cancel := context.WithTimeout(ctx, connection.Timeout)
 	defer cancel()
 	var schemas []string
@@ -102,11 +102,11 @@ func (pattern *outbox) searchSchemas(ctx context.Context) error {
 		return connection.ExplainError(err)
 	}
 	isRunning := map[string]bool{}
-	for _, o := range r.sortedOutboxes() {
-		if o.entry == e && o != pattern {
-			isRunning[o.schema] = true
-			if !slices.Contains(schemas, o.schema) {
-				o.stop(errSchemaGone)
+	for _, other := range r.sortedOutboxes() {
+		if other.entry == e && other != o {
+			isRunning[other.schema] = true
+			if !slices.Contains(schemas, other.schema) {
+				other.stop(errSchemaGone)
 			}
 		}
 	}
@@ -117,10 +117,10 @@ func (pattern *outbox) searchSchemas(ctx context.Context) error {
 			delay += staggerInterval
 		}
 	}
-	if pattern.state().problem != nil || len(schemas) != pattern.matches {
-		pattern.matches = len(schemas)
-		pattern.report(nil)
-		pattern.log.Info("schemas match the pattern", "schemas", len(schemas))
+	if o.state().problem != nil || len(schemas) != o.matches {
+		o.matches = len(schemas)
+		o.report(nil)
+		o.log.Info("schemas match the pattern", "schemas", len(schemas))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ var gaugeHelp = map[string]string{
 	"outbox_broker_blocked":        "1 while RabbitMQ blocks publishers.",
 	"outbox_listener_connected":    "1 while notifications arrive on the LISTEN connection.",
 	"outbox_listener_echo_seconds": "Time that the relay's last test notification to itself took. 0 if none has arrived.",
-	"outbox_events":                "Number of events in the table, by status. PUBLISHED is PostgreSQL's estimate, and so is PENDING above fifty thousand.",
+	"outbox_events":                "Number of events in the table, by status. PUBLISHED is an estimate, and so is PENDING above fifty thousand.",
 	"outbox_held_keys":             "Number of ordering keys whose events wait for a DEAD event.",
 
 	"outbox_oldest_pause_age_seconds": "Age of the oldest pause. 0 if nothing is paused.",

@@ -37,7 +37,7 @@ func (d *Database) AfterApply(l *Loader) error {
 	l.allEntries = d.Entries()
 	var configs []relay.Config
 	for i, e := range l.allEntries {
-		c := relay.NewConfig(l.parseDatabase(i, "database-url", e.Database), "amqp://localhost")
+		c := relay.NewConfig(l.parseDatabase(i, "database-url", e.Database), "amqp://localhost") // any valid URL
 		c.Name, c.Schema = e.Name, e.Schema
 		configs = append(configs, c)
 	}
