@@ -127,7 +127,7 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	if _, err := locker.Exec(t.Context(), "drop schema tenant_4 cascade; commit"); err != nil {
 		t.Fatal(err)
 	}
-	if code := migrate.exitCode(); code != 1 || !strings.Contains(migrate.log.String(), "15 of 20 outboxes not migrated, see above; 5 up to date") {
+	if code := migrate.exitCode(); code != 1 || !strings.Contains(migrate.log.String(), "15 of 20 outboxes failed") {
 		t.Errorf("migrate has ended with exit code %d", code)
 	}
 	if o.count("select count(*) from pg_namespace where nspname = 'tenant_4'") != 0 {

@@ -17,11 +17,15 @@ func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 	o := newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
 	o.migrateWithRoles()
 	logins := map[string]string{"outbox": o.as("shop", "outbox_writer, outbox_consumer")} // by schema
-	for _, tenant := range []string{"a", "b"} {
-		o.mustRun("migrate", "--schema=tenant_"+tenant)
-		_, grants := o.run("migrate", "--schema=tenant_"+tenant, "--grants", "--tenant="+tenant)
+	for _, schema := range []string{"tenant_a", "tenant_b", "tenant_c"} {
+		o.mustRun("migrate", "--schema="+schema)
+	}
+	for _, flags := range []string{"--schema=tenant_a --tenant=a", "--schema=*_b --outbox=*", "--schema=*_c"} { // * matches the same in both
+		_, grants := o.run(strings.Fields("migrate --grants " + flags)...)
 		o.exec(grants)
-		logins["tenant_"+tenant] = o.as(tenant, "outbox_writer_"+tenant+", outbox_consumer_"+tenant)
+	}
+	for schema, tenant := range map[string]string{"tenant_a": "a", "tenant_b": "tenant_b", "tenant_c": "tenant_c"} {
+		logins[schema] = o.as(tenant, "outbox_writer_"+tenant+", outbox_consumer_"+tenant)
 	}
 	for own, url := range logins {
 		conn, err := pgx.Connect(t.Context(), url)

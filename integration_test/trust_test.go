@@ -65,6 +65,12 @@ func TestSchemaOfAnUntrustedRoleIsNeverRead(t *testing.T) {
 	for _, command := range []string{"migrate", "status", "doctor"} {
 		o.wantOutput([]string{command, "--schema=tenant_*"}, 1, refusal)
 	}
+	for _, command := range []string{
+		"list", "list --held", "prune", "pause --reason=why", "resume --reason=why", "redeliver --status=DEAD --reason=why --yes",
+		"discard --status=DEAD --reason=why --yes", "migrate --grants",
+	} {
+		o.wantOutput(append(strings.Fields(command), "--schema=tenant_*", "--outbox=*"), 1, "1 of 2 outboxes failed:\ntenant_x: "+refusal)
+	}
 	o.wantOutput([]string{"doctor", "--schema=tenant_*"}, 1, "role mallory may create schemas", "revoke create on database postgres from mallory")
 	for _, command := range []string{
 		"migrate", "status", "doctor", "list", "prune", "pause --reason=why", "redeliver --status=DEAD --reason=why --yes",
@@ -111,6 +117,7 @@ func TestOutboxThatIsOpenToAnUntrustedRoleIsReported(t *testing.T) {
 		o.wantOutput([]string{"migrate", "--schema=tenant_a"}, 0, "warning: "+problem)
 		o.wantOutput(append([]string{"doctor"}, o.flags()...), 0, problem)
 		o.wantOutput([]string{"list", "--schema=tenant_*", "--outbox=tenant_a"}, 1, "is skipped, because "+problem)
+		o.wantOutput([]string{"pause", "--schema=tenant_*", "--outbox=*", "--reason=why"}, 1, "is skipped, because "+problem)
 		_, said := o.run("migrate", "--schema=tenant_*")
 		o.exec(find(t, `revoke .*? from \w+`, said))
 		o.wantOutput([]string{"migrate", "--schema=tenant_*"}, 0, "1 outbox up to date")

@@ -71,6 +71,7 @@ type OperatorStatements struct {
 	Enqueue            string
 	ListEvents         string
 	ListHeld           string
+	HasEventType       string
 	HasNonV7Ids        string
 	Preview            string
 	CountFollowing     string

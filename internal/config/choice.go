@@ -9,18 +9,24 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Choice contains the flag that chooses among many outboxes. A command embeds it after [Database]. If the flag names a single outbox, that
-// Database is changed to describe only this one.
+// Choice contains the flag that chooses among many outboxes. A command embeds it after [Database].
 type Choice struct {
-	Outbox *string `name:"outbox" placeholder:"NAME" help:"Name of the outbox to work on, if --schema is a pattern or the config file lists outboxes. The command status prints the names."`
+	Outbox *string `name:"outbox" placeholder:"NAME" help:"Name of the outbox to work on, or a pattern such as 'tenant_*', if --schema is a pattern or the config file lists outboxes. The command status prints the names."`
 
-	ChosenEntry *Entry `kong:"-"` // the entry that --outbox belongs to; nil if the flag is not set
+	IsMany        bool    `kong:"-"` // whether the choice can stand for several outboxes, even if it finds only one
+	ChosenEntries []Entry `kong:"-"` // the entries that the chosen outboxes belong to; exactly one unless IsMany
+	ChosenSchema  string  `kong:"-"` // if IsMany, a pattern that their schemas must match; otherwise the schema of the only one
 }
 
-// AfterApply looks up the outbox in the settings. It does not check whether its schema exists.
+// AfterApply looks up the outboxes in the settings. It does not check whether their schemas exist. With a list of outboxes, the flag has the
+// form ENTRY or ENTRY.SCHEMA, and otherwise SCHEMA. Each part may be a pattern.
 func (c *Choice) AfterApply(l *Loader) error {
 	d := l.database
 	if c.Outbox == nil {
+		c.IsMany, c.ChosenEntries, c.ChosenSchema = d.HasMany(), d.Entries(), d.Schema
+		if c.IsMany {
+			c.ChosenSchema = "*"
+		}
 		l.checkFlagsApply(l.entries)
 	}
 	if c.Outbox == nil || l.Err() != nil {
@@ -31,28 +37,28 @@ func (c *Choice) AfterApply(l *Loader) error {
 	if len(d.Outboxes) > 0 {
 		entryName, schema, hasSchema = strings.Cut(name, ".")
 	}
-	entries := d.Entries()
-	i := slices.IndexFunc(entries, func(e Entry) bool { return e.Name == entryName })
-	if i < 0 {
-		l.AddProblem("outbox", name, describeNames(entries))
+	if !hasSchema {
+		schema = "*"
+	}
+	c.ChosenEntries = slices.DeleteFunc(slices.Clone(d.Entries()), func(e Entry) bool {
+		return !sql.Matches(entryName, e.Name) || !sql.IsPattern(e.Schema) && !sql.Matches(schema, e.Schema)
+	})
+	if len(c.ChosenEntries) == 0 {
+		l.AddProblem("outbox", name, describeNames(d.Entries()))
 		return nil
 	}
-	if len(l.entries) > 0 {
-		l.checkFlagsApply(l.entries[i : i+1])
-	}
-	e := &entries[i]
-	if !hasSchema {
+	l.checkFlagsApply(slices.DeleteFunc(slices.Clone(l.entries), func(e *fileEntry) bool { return !sql.Matches(entryName, e.Name) }))
+	e := &c.ChosenEntries[0]
+	if !hasSchema && !sql.IsPattern(name) {
 		schema = e.Schema
 	}
-	c.ChosenEntry = e
+	c.IsMany, c.ChosenSchema = sql.IsPattern(name) || sql.IsPattern(schema), schema
 	switch owner := d.FindOwner(e.Database, schema); {
-	case schema == e.Schema && sql.IsPattern(schema): // all outboxes of the entry
-	case owner == nil || sql.IsPattern(schema) || sql.CheckSchemaName(schema) != nil:
-		l.AddProblem("outbox", name, describeNames(entries))
+	case c.IsMany:
+	case owner == nil || sql.CheckSchemaName(schema) != nil:
+		l.AddProblem("outbox", name, describeNames(d.Entries()))
 	case owner.OutboxName(schema) != name:
 		l.AddProblem("outbox", name, fmt.Sprintf("the outbox in this schema has the name %q", owner.OutboxName(schema)))
-	default:
-		*d = Database{DatabaseURL: e.Database.URL, DatabaseURLFile: e.Database.File, Schema: schema, IsMatch: sql.IsPattern(owner.Schema)}
 	}
 	return nil
 }

@@ -38,7 +38,6 @@ type Database struct {
 	Schema          string `name:"schema" env:"OUTBOX_SCHEMA" default:"outbox" placeholder:"NAME" help:"Schema that contains the outbox's tables. A pattern such as 'tenant_*' means one outbox for each matching schema."`
 
 	Outboxes []Entry `name:"outboxes" kong:"-"` // only the config file can set this list
-	IsMatch  bool    `kong:"-"`                 // whether --outbox has chosen Schema from those that match a pattern
 }
 
 // Relay contains the settings that only the relay and doctor need. Most of them are defined by the package relay.

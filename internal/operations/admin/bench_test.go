@@ -2,9 +2,6 @@ package admin
 
 import (
 	"testing"
-	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -30,44 +27,39 @@ func BenchmarkFiveMillion(b *testing.B) {
 			     when n % 10000 = 3 then 'DISCARDED' else 'PUBLISHED' end as kind
 			from generate_series(1, 5000000) n) made`)
 	table.exec("vacuum analyze events")
-	now, err := table.databaseTime(b.Context())
+	last, err := table.List(b.Context(), FilterParams{}, PageRequest{Limit: 1})
 	if err != nil {
 		b.Fatal(err)
 	}
-	last, err := table.List(b.Context(), Filter{}, PageRequest{Limit: 1})
-	if err != nil {
-		b.Fatal(err)
-	}
-	status := func(s ...event.Status) Filter { return Filter{Statuses: s} }
-	dead := status(event.Dead)
-	with := func(f Filter, change func(*Filter)) Filter {
+	dead := withStatus(event.Dead)
+	with := func(f FilterParams, change func(*FilterParams)) FilterParams {
 		change(&f)
 		return f
 	}
 	lists := []struct {
 		name   string
-		filter Filter
+		filter FilterParams
 	}{
-		{"all", Filter{}},
-		{"pending", status(event.Pending)},
-		{"publishing", status(event.Publishing)},
-		{"published", status(event.Published)},
-		{"failed", status(event.Failed)},
+		{"all", FilterParams{}},
+		{"pending", withStatus(event.Pending)},
+		{"publishing", withStatus(event.Publishing)},
+		{"published", withStatus(event.Published)},
+		{"failed", withStatus(event.Failed)},
 		{"dead", dead},
-		{"discarded", status(event.Discarded)},
-		{"type", Filter{EventType: "order.3"}},
-		{"aggregate", Filter{AggregateType: "order", AggregateID: "77"}},
-		{"aggregate-in-the-last-hour", Filter{AggregateID: "77", Since: now.Add(-time.Hour)}},
-		{"dead-aggregate", with(dead, func(f *Filter) { f.AggregateID = "1" })},
-		{"dead-outcome", with(dead, func(f *Filter) { f.Outcome = "returned" })},
-		{"dead-error", with(dead, func(f *Filter) { f.Error = "queue" })},
-		{"dead-error-of-none", with(dead, func(f *Filter) { f.Error = "nothing like it" })},
-		{"error", Filter{Error: "queue"}},
-		{"error-of-none", Filter{Error: "nothing like it"}},
-		{"since-an-hour", Filter{Since: now.Add(-time.Hour)}},
-		{"until-two-days-ago", Filter{Until: now.Add(-48 * time.Hour)}},
-		{"between", Filter{Since: now.Add(-48 * time.Hour), Until: now.Add(-47 * time.Hour), EventType: "order.3"}},
-		{"dead-until-two-days-ago", with(dead, func(f *Filter) { f.Until = now.Add(-48 * time.Hour) })},
+		{"discarded", withStatus(event.Discarded)},
+		{"type", FilterParams{EventType: "order.3"}},
+		{"aggregate", FilterParams{AggregateType: "order", AggregateID: "77"}},
+		{"aggregate-in-the-last-hour", FilterParams{AggregateID: "77", Since: "1h"}},
+		{"dead-aggregate", with(dead, func(f *FilterParams) { f.AggregateID = "1" })},
+		{"dead-outcome", with(dead, func(f *FilterParams) { f.Outcome = "returned" })},
+		{"dead-error", with(dead, func(f *FilterParams) { f.Error = "queue" })},
+		{"dead-error-of-none", with(dead, func(f *FilterParams) { f.Error = "nothing like it" })},
+		{"error", FilterParams{Error: "queue"}},
+		{"error-of-none", FilterParams{Error: "nothing like it"}},
+		{"since-an-hour", FilterParams{Since: "1h"}},
+		{"until-two-days-ago", FilterParams{Until: "48h"}},
+		{"between", FilterParams{Since: "48h", Until: "47h", EventType: "order.3"}},
+		{"dead-until-two-days-ago", with(dead, func(f *FilterParams) { f.Until = "48h" })},
 	}
 	measure := func(name string, do func() error) {
 		b.Run(name, func(b *testing.B) {
@@ -97,16 +89,14 @@ func BenchmarkFiveMillion(b *testing.B) {
 		_, err := relay.ReadGauges(b.Context())
 		return err
 	})
-	preview := func(name string, s Selection) {
+	preview := func(name string, c *Change) {
 		measure("dry-run/"+name, func() error {
-			_, err := table.Preview(b.Context(), s, true, "")
+			_, err := table.Preview(b.Context(), c)
 			return err
 		})
 	}
-	preview("one", Selection{IDs: []uuid.UUID{last.Events[0].ID}})
-	preview("dead", Selection{Filter: dead})
-	preview("dead-in-the-last-day", Selection{Filter: with(dead, func(f *Filter) { f.Since = now.Add(-24 * time.Hour) })})
-	preview("published-in-the-last-hour", Selection{
-		Filter: with(status(event.Published), func(f *Filter) { f.Since = now.Add(-time.Hour) }),
-	})
+	preview("one", byIDs("redeliver", last.Events[0].ID))
+	preview("dead", byFilter("redeliver", dead))
+	preview("dead-in-the-last-day", byFilter("redeliver", with(dead, func(f *FilterParams) { f.Since = "24h" })))
+	preview("published-in-the-last-hour", byFilter("redeliver", FilterParams{Status: []string{"PUBLISHED"}, Since: "1h"}))
 }

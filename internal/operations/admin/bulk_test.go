@@ -9,12 +9,10 @@ func TestMassRedeliveryGivesWay(t *testing.T) {
 		b.exec("delete from events")
 		b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
 			select 'order', n, 'order.placed', '{}', 'DEAD', 'operator' from generate_series(1, $1) n`, events)
-		selection, err := b.Select(t.Context(), FilterParams{Status: []string{"DEAD"}}, true)
-		if err == nil {
-			err = b.Redeliver(t.Context(), selection, ChangeOptions{Reason: "test"}, func([]ChangeResult) {})
-		}
-		if got := one[string](b, "select string_agg(distinct waits_for, ', ') from events"); err != nil || got != want {
-			t.Errorf("%d events wait for %s, %v; want %s", events, got, err, want)
+		change := byFilter("redeliver", withStatus("DEAD"))
+		b.applyTo(change, b.preview(change).Selection, nil)
+		if got := one[string](b, "select string_agg(distinct waits_for, ', ') from events"); got != want {
+			t.Errorf("%d events wait for %s; want %s", events, got, want)
 		}
 	}
 }

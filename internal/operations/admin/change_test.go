@@ -5,46 +5,80 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// errorTexts returns the error of each result, or "done" if the event was changed.
-func errorTexts(results []ChangeResult) []string {
-	list := make([]string, len(results))
-	for i, r := range results {
-		list[i] = r.Error
-		if r.Changed {
-			list[i] = "done"
-		}
-	}
-	return list
+// byIDs returns a valid change of these events.
+func byIDs(action string, ids ...uuid.UUID) *Change {
+	return &Change{Request: Request{Action: action, Reason: "why"}, IDs: uuid.UUIDs(ids).Strings()}
 }
 
-func (b *bench) redeliver(s Selection, options ChangeOptions) (results []ChangeResult) {
+// byFilter returns a valid change of the events that match f.
+func byFilter(action string, f FilterParams) *Change {
+	return &Change{Request: Request{Action: action, Reason: "why"}, Filter: f}
+}
+
+func withStatus(statuses ...event.Status) (f FilterParams) {
+	for _, s := range statuses {
+		f.Status = append(f.Status, string(s))
+	}
+	return f
+}
+
+func (b *bench) preview(c *Change) *Preview {
 	b.tb.Helper()
-	if err := b.Redeliver(b.tb.Context(), s, options, func(r []ChangeResult) { results = append(results, r...) }); err != nil {
+	p, err := b.Preview(b.tb.Context(), c)
+	if err != nil {
 		b.tb.Fatal(err)
 	}
-	return results
+	return p
+}
+
+// applyTo applies the change to a selection, and calls afterBatch, which may be nil, after each transaction.
+func (b *bench) applyTo(c *Change, s Selection, afterBatch func()) Result {
+	b.tb.Helper()
+	r, err := b.Apply(b.tb.Context(), c, s, func(Result) {
+		if afterBatch != nil {
+			afterBatch()
+		}
+	})
+	if err != nil {
+		b.tb.Fatal(err)
+	}
+	return r
+}
+
+// apply applies a change by ids. It returns the remark for each event, or "done" if it was changed.
+func (b *bench) apply(c *Change) []string {
+	b.tb.Helper()
+	r := b.applyTo(c, b.preview(c).Selection, nil)
+	if r.Done() != int64(len(c.IDs)) {
+		b.tb.Errorf("%+v, want a result for each of %d events", r, len(c.IDs))
+	}
+	texts := slices.Repeat([]string{"done"}, len(c.IDs))
+	for _, remark := range r.Remarks {
+		texts[slices.Index(c.IDs, remark.ID.String())] = remark.Error
+	}
+	return texts
 }
 
 func TestWhatCanBeDoneWithEachStatus(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	const sending, missing = "it is PUBLISHING: a relay is sending it, wait for the outcome", "there is no such event"
-	b.check(b.sql.Redeliver, map[event.Status]string{
+	b.check("redeliver", map[event.Status]string{
 		event.Pending: "it is PENDING: it will be sent by itself", event.Publishing: sending, event.Published: "done",
 		event.Failed: "done", event.Dead: "done", event.Discarded: "it is DISCARDED, and that is final", "": missing,
 	})
-	b.check(b.sql.Discard, map[event.Status]string{
+	b.check("discard", map[event.Status]string{
 		event.Pending: "done", event.Publishing: sending, event.Published: "it is PUBLISHED: RabbitMQ has it",
 		event.Failed: "done", event.Dead: "done", event.Discarded: "it is DISCARDED already", "": missing,
 	})
@@ -57,31 +91,18 @@ func TestRefusedEventKeepsBackNoOthers(t *testing.T) {
 	ids := []uuid.UUID{b.event("DEAD"), b.event("DEAD"), b.event("DEAD")}
 	b.exec(`create function refuse() returns trigger language plpgsql as $$ begin raise 'no'; end $$`)
 	b.exec(fmt.Sprintf("create trigger refuse after update on events for each row when (new.id = '%s') execute function refuse()", ids[1]))
-	check := func(results []ChangeResult) {
-		t.Helper()
-		if len(results) != 3 {
-			t.Fatalf("%+v, want three results", results)
-		}
-		for _, r := range results {
-			if r.Changed != (r.ID != ids[1]) || !r.Changed && !strings.Contains(r.Error, "the database refuses to change it: ") {
-				t.Errorf("%+v", r)
-			}
+	for _, action := range []string{"redeliver", "discard"} {
+		if got := b.apply(byIDs(action, ids...)); got[0] != "done" || !strings.Contains(got[1], "the database refuses to change it: ") || got[2] != "done" {
+			t.Errorf("%s: %q", action, got)
 		}
 	}
-	s, options := Selection{IDs: ids}, ChangeOptions{Reason: "why"}
-	check(b.redeliver(s, options))
-	var results []ChangeResult
-	if err := b.Discard(t.Context(), s, options, func(r []ChangeResult) { results = append(results, r...) }); err != nil {
-		t.Fatal(err)
-	}
-	check(results)
 }
 
 func TestEventThatWaitsForEverCanBeSent(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.event("PENDING", "available_at", "'infinity'")
-	if got := errorTexts(b.redeliver(Selection{IDs: []uuid.UUID{id}}, ChangeOptions{Reason: "now"})); got[0] != "done" {
+	if got := b.apply(byIDs("redeliver", id)); got[0] != "done" {
 		t.Error(got)
 	}
 	if !one[bool](b, "select available_at <= clock_timestamp() from events") {
@@ -90,7 +111,7 @@ func TestEventThatWaitsForEverCanBeSent(t *testing.T) {
 }
 
 // check runs an action for one event of each status.
-func (b *bench) check(statement string, want map[event.Status]string) {
+func (b *bench) check(action string, want map[event.Status]string) {
 	b.tb.Helper()
 	statuses := slices.Sorted(maps.Keys(want))
 	ids := make([]uuid.UUID, len(statuses))
@@ -99,20 +120,10 @@ func (b *bench) check(statement string, want map[event.Status]string) {
 			ids[i] = b.event(string(status))
 		}
 	}
-	args := pgx.StrictNamedArgs{"reason": "why", "os_user": nil, "statuses": nil}
-	if statement == b.sql.Redeliver {
-		args["rate"], args["queue"] = nil, nil
-		args["bulk"] = false
-	}
-	err := b.changeBatch(b.tb.Context(), "trying", statement, ids, args, func(results []ChangeResult) {
-		for i, got := range errorTexts(results) {
-			if got != want[statuses[i]] || results[i].ID != ids[i] {
-				b.tb.Errorf("%s: %s", statuses[i], got)
-			}
+	for i, got := range b.apply(byIDs(action, ids...)) {
+		if got != want[statuses[i]] {
+			b.tb.Errorf("%s: %s", statuses[i], got)
 		}
-	})
-	if err != nil {
-		b.tb.Error(err)
 	}
 }
 
@@ -126,8 +137,9 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 	if _, err := listener.Exec(t.Context(), "listen outbox_relay"); err != nil {
 		t.Fatal(err)
 	}
-	results := b.redeliver(Selection{IDs: []uuid.UUID{dead, sent}}, ChangeOptions{Reason: "queue bound", OSUser: "ann"})
-	if got := errorTexts(results); !slices.Equal(got, []string{"done", "done"}) {
+	change := byIDs("redeliver", dead, sent)
+	change.Reason, change.By = "queue bound", "ann"
+	if got := b.apply(change); !slices.Equal(got, []string{"done", "done"}) {
 		t.Errorf("%v", got)
 	}
 	if n, err := listener.WaitForNotification(t.Context()); err != nil || n.Payload != `o"ut'box` {
@@ -154,7 +166,7 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 	if audit != "redeliver postgres ann queue bound 2 "+dead.String() {
 		t.Errorf("audit: %s", audit)
 	}
-	b.redeliver(Selection{IDs: []uuid.UUID{dead}}, ChangeOptions{Reason: "again"})
+	b.apply(byIDs("redeliver", dead))
 	if n := one[int](b, "select count(*) from audit"); n != 1 {
 		t.Errorf("%d audit rows, want none for what was refused", n)
 	}
@@ -170,13 +182,13 @@ func TestRateSpreadsEventsInTheirOrder(t *testing.T) {
 	slices.Reverse(ids)
 	begin := time.Now()
 	var steps []time.Duration // when each step was done
-	err := b.Redeliver(t.Context(), Selection{IDs: ids}, ChangeOptions{Reason: "why", Rate: 4}, func([]ChangeResult) {
-		steps = append(steps, time.Since(begin))
-	})
-	if err != nil || len(steps) != 2 || steps[1] < 990*time.Millisecond {
-		t.Fatalf("the steps were done after %s, %v; want two, and a second between them", steps, err)
+	change := byIDs("redeliver", ids...)
+	change.Rate = 4
+	b.applyTo(change, Selection{IDs: change.IDs}, func() { steps = append(steps, time.Since(begin)) })
+	if len(steps) != 2 || steps[1] < 990*time.Millisecond {
+		t.Fatalf("the steps were done after %s; want two, and a second between them", steps)
 	}
-	want := uuidTexts(ids)
+	want := change.IDs
 	if steps[0] > 200*time.Millisecond { // the second step does not wait longer for a slow first one, so its event may be due too early
 		want = want[:4]
 	}
@@ -191,18 +203,32 @@ func TestRateSpreadsEventsInTheirOrder(t *testing.T) {
 	}
 }
 
-func TestReasonIsRequired(t *testing.T) {
+func TestInvalidChangesAreRefused(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.event("DEAD")
-	s := Selection{IDs: []uuid.UUID{id}}
-	nothing := func([]ChangeResult) { t.Error("something was done") }
-	for name, err := range map[string]error{
-		"redeliver": b.Redeliver(t.Context(), s, ChangeOptions{}, nothing),
-		"discard":   b.Discard(t.Context(), s, ChangeOptions{}, nothing),
+	for want, spoil := range map[string]func(*Change){
+		"give a reason":          func(c *Change) { c.Reason = " \t" },
+		"must be shorter":        func(c *Change) { c.Reason = strings.Repeat("x", maxTextLength+1) },
+		"the name must be":       func(c *Change) { c.By = strings.Repeat("x", maxTextLength+1) },
+		"choose at least one":    func(c *Change) { c.IDs = []string{} },
+		"either ids or a filter": func(c *Change) { c.Filter.EventType = "a" },
+		"is a UUID":              func(c *Change) { c.IDs = append(c.IDs, "42") },
+		"the rate must be":       func(c *Change) { c.Rate = math.NaN() },
+		"the name of a queue":    func(c *Change) { c.Queue = new("") },
+		"only for redeliver":     func(c *Change) { c.Action, c.Rate = "discard", 1 },
+		"choose what to do":      func(c *Change) { c.Action = "" },
 	} {
-		if err == nil || !strings.Contains(err.Error(), "say why") {
-			t.Errorf("%s: %v", name, err)
+		change := byIDs("redeliver", id)
+		spoil(change)
+		_, err := b.Apply(t.Context(), change, Selection{IDs: []string{id.String()}}, func(Result) { t.Error("something was done") })
+		if _, ok := errors.AsType[*ParamError](err); !ok || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	for _, call := range []string{"redeliver(array[$1::uuid], '')", "discard(array[$1::uuid], null)"} {
+		if _, err := b.conn.Exec(t.Context(), "select "+call, id.String()); err == nil || !strings.Contains(err.Error(), "say why") {
+			t.Errorf("%s: %v", call, err)
 		}
 	}
 }
@@ -213,13 +239,8 @@ func TestPreviewCountsAllTypes(t *testing.T) {
 	b := newBench(t)
 	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
 		select 'order', n::text, 'order.' || n, '{}', 'DEAD', 'operator' from generate_series(1, 1100) n`)
-	selection, err := b.Select(t.Context(), FilterParams{Status: []string{"DEAD"}}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := b.Preview(t.Context(), selection, false, "")
-	if err != nil || p.Count != 1100 || len(p.Groups) != batchSize || p.Oldest == nil || p.Newest == nil {
-		t.Errorf("%d events in %d groups, from %v to %v, %v", p.Count, len(p.Groups), p.Oldest, p.Newest, err)
+	if p := b.preview(byFilter("discard", withStatus(event.Dead))); p.Count != 1100 || len(p.Groups) != batchSize || p.Oldest == nil || p.Newest == nil {
+		t.Errorf("%d events in %d groups, from %v to %v", p.Count, len(p.Groups), p.Oldest, p.Newest)
 	}
 }
 
@@ -228,7 +249,7 @@ func TestWarnings(t *testing.T) {
 	b := newBench(t)
 	preview := func(ids ...uuid.UUID) string {
 		t.Helper()
-		p, err := b.Preview(t.Context(), Selection{IDs: ids}, true, "")
+		p, err := b.Preview(t.Context(), byIDs("redeliver", ids...))
 		if err != nil || p.Count != int64(len(ids)) {
 			t.Fatalf("%+v, %v", p, err)
 		}
@@ -268,27 +289,28 @@ func TestRedeliveryToOneQueue(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.event("PUBLISHED")
-	s := Selection{IDs: []uuid.UUID{id}}
-	preview := func(queue, want string) {
+	toAll, toBilling := byIDs("redeliver", id), byIDs("redeliver", id)
+	toBilling.Queue = new("billing")
+	preview := func(c *Change, want string) {
 		t.Helper()
-		p, err := b.Preview(t.Context(), s, true, queue)
+		p, err := b.Preview(t.Context(), c)
 		if err != nil || !strings.Contains(fmt.Sprint(p.Warnings), want) {
 			t.Errorf("%+v, %v; want a warning with %q", p, err, want)
 		}
 	}
-	preview("billing", `if RabbitMQ has no queue "billing", the events will fail`)
-	b.redeliver(s, ChangeOptions{Reason: "queue was unbound", Queue: "billing"})
-	list, err := b.List(t.Context(), Filter{}, PageRequest{Limit: 1})
+	preview(toBilling, `if RabbitMQ has no queue "billing", the events will fail`)
+	b.apply(toBilling)
+	list, err := b.List(t.Context(), FilterParams{}, PageRequest{Limit: 1})
 	if err != nil || *list.Events[0].Queue != "billing" {
 		t.Errorf("%+v, %v", list, err)
 	}
 	b.exec("update events set status = 'FAILED', waits_for = 'time', available_at = now() + interval '1 hour'")
-	preview("", `1 of them were redelivered only to one queue, such as "billing", and have not reached it`)
+	preview(toAll, `1 of them were redelivered only to one queue, such as "billing", and have not reached it`)
 	d, err := b.Show(t.Context(), id, MaxServedPayload)
 	if err != nil || d.Timeline[0].Queue != "billing" || !strings.Contains(d.WhatNext, "outbox-relay redeliver --queue=billing "+id.String()) {
 		t.Errorf("%+v, %v", d, err)
 	}
-	b.redeliver(s, ChangeOptions{Reason: "other queues need it, too"})
+	b.apply(toAll)
 	if queues := one[string](b, "select concat_ws(' ', count(redeliver_to_queue), (select string_agg(coalesce(queue, 'all'), ' ' order by id) from audit)) from events"); queues != "0 billing all" {
 		t.Errorf("after a redelivery to all queues: %s", queues)
 	}
@@ -305,13 +327,10 @@ func TestVeryLowRate(t *testing.T) {
 	b := newBench(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	changed := 0
-	err := b.Redeliver(ctx, Selection{IDs: []uuid.UUID{b.event("DEAD"), b.event("DEAD")}}, ChangeOptions{Reason: "why", Rate: 1e-300},
-		func(results []ChangeResult) {
-			changed += len(results)
-			cancel()
-		})
-	if changed != 1 || !errors.Is(err, errStopped) {
-		t.Errorf("%d events changed, %v; want 1 event, and then a wait", changed, err)
+	change := byIDs("redeliver", b.event("DEAD"), b.event("DEAD"))
+	change.Rate = 1e-300
+	r, err := b.Apply(ctx, change, Selection{IDs: change.IDs}, func(Result) { cancel() })
+	if r.Changed != 1 || !errors.Is(err, errStopped) {
+		t.Errorf("%d events changed, %v; want 1 event, and then a wait", r.Changed, err)
 	}
 }

@@ -27,11 +27,7 @@ func (b *bench) failures() []FailureGroup {
 		b.tb.Fatal(err)
 	}
 	for _, g := range groups {
-		s, err := b.Select(b.tb.Context(), g.Filter, true)
-		if err != nil {
-			b.tb.Fatal(err)
-		}
-		p, err := b.Preview(b.tb.Context(), s, false, "")
+		p, err := b.Preview(b.tb.Context(), byFilter("redeliver", g.Filter))
 		if err != nil || p.Count != int64(g.Events) || !p.Oldest.Equal(g.OldestCreatedAt) || !p.Newest.Equal(g.NewestCreatedAt) {
 			b.tb.Errorf("the filter %+v selects %+v, %v; want the events of %+v", g.Filter, p, err, g)
 		}
@@ -192,10 +188,10 @@ func TestAudit(t *testing.T) {
 	for range maxAuditIDs + 1 {
 		ids = append(ids, b.event("DEAD"))
 	}
-	b.redeliver(Selection{IDs: ids}, ChangeOptions{Reason: "queue bound", OSUser: "ann"})
-	if err := b.Discard(t.Context(), Selection{IDs: ids[:1]}, ChangeOptions{Reason: "cancelled"}, func([]ChangeResult) {}); err != nil {
-		t.Fatal(err)
-	}
+	redelivery, discard := byIDs("redeliver", ids...), byIDs("discard", ids[0])
+	redelivery.Reason, redelivery.By, discard.Reason = "queue bound", "ann", "cancelled"
+	b.apply(redelivery)
+	b.apply(discard)
 	entries, err := b.Audit(t.Context(), 0, 1)
 	if err != nil || len(entries) != 1 {
 		t.Fatalf("%+v, %v", entries, err)
@@ -224,11 +220,7 @@ func TestVeryLongError(t *testing.T) {
 	if length := len(groups[0].Filter.Error); length != maxErrorLength {
 		t.Errorf("the filter contains %d bytes of the error", length)
 	}
-	s, err := b.Select(t.Context(), groups[0].Filter, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if p, err := b.Preview(t.Context(), s, true, ""); err != nil || p.Count != 1 {
+	if p, err := b.Preview(t.Context(), byFilter("redeliver", groups[0].Filter)); err != nil || p.Count != 1 {
 		t.Errorf("the filter selects %+v, %v", p, err)
 	}
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -12,78 +13,127 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// Filter selects events. An event must match all fields that are set, so the zero value selects all events.
-type Filter struct {
-	Statuses      []event.Status // an event matches if it has one of these; if empty, any status matches
-	EventType     string
-	AggregateType string
-	AggregateID   string
-	OrderingKey   string
-	Outcome       string    // outcome in the last entry of the event's timeline, such as nacked; "none" if the timeline is empty
-	Error         string    // text that the last_error column must contain; the case of letters does not matter
-	Since, Until  time.Time // lowest and highest created_at; zero means no limit
-
-	createdBefore time.Time // excludes events that were inserted after the user made the selection; zero means no limit
+// FilterParams selects events. An event must match all fields that are set, so the zero value selects all events.
+type FilterParams struct {
+	Status        []string `json:"status"` // an event matches if it has one of these, in upper or lower case
+	EventType     string   `json:"event_type"`
+	AggregateType string   `json:"aggregate_type"`
+	AggregateID   string   `json:"aggregate_id"`
+	OrderingKey   string   `json:"ordering_key"`
+	Outcome       string   `json:"outcome"` // outcome in the last entry of the event's timeline; one of Outcomes
+	Error         string   `json:"error"`   // part of the last error, in upper or lower case
+	Since         string   `json:"since"`   // lowest created_at: a time, a day, or a duration before the database's current time
+	Until         string   `json:"until"`   // highest created_at, in the same formats
 }
 
-// matchingArgs returns the parameters of sql/fragment/matching.sql that select all events of the filter, in any order. Fields that are not set
-// become NULL.
-func (f *Filter) matchingArgs(hasNonV7IDs bool) pgx.StrictNamedArgs {
-	lowest, highest := f.idRange(hasNonV7IDs)
-	until := f.Until
-	if !f.createdBefore.IsZero() && (until.IsZero() || f.createdBefore.Before(until)) {
-		until = f.createdBefore
-	}
-	return pgx.StrictNamedArgs{
-		"statuses":       f.statusTexts(),
-		"event_type":     nullIfEmpty(f.EventType),
-		"aggregate_type": nullIfEmpty(f.AggregateType),
-		"aggregate_id":   nullIfEmpty(f.AggregateID),
-		"ordering_key":   nullIfEmpty(f.OrderingKey),
-		"outcome":        nullIfEmpty(f.Outcome),
-		"error":          nullIfEmpty(f.Error),
-		"since":          pgtype.Timestamptz{Time: f.Since, Valid: !f.Since.IsZero()},
-		"until":          pgtype.Timestamptz{Time: until, Valid: !until.IsZero()},
+// Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the
+// timeline of an event, such as redelivered, and noOutcome.
+var Outcomes = []string{
+	"nacked", "returned", "refused", "impossible", "unknown", "unsent", "taken_over", "redelivered", "discarded", noOutcome,
+}
 
-		"unpublished_only": f.unpublishedOnly(), "lowest_id": lowest.String(), "highest_id": highest.String(),
-		"newest_first": nil, "max_events": nil, "after_id": nil, "after_sequence": nil,
+// noOutcome selects events whose timeline is empty.
+const noOutcome = "none"
+
+// ParamError means that a request is invalid, whatever the database contains. Its text has a line for each problem.
+type ParamError struct{ problems []string }
+
+func (e *ParamError) Error() string { return strings.Join(e.problems, "\n") }
+
+// require adds a problem unless ok is true.
+func (e *ParamError) require(ok bool, problem string) {
+	if !ok {
+		e.problems = append(e.problems, problem)
 	}
 }
 
-// statusTexts returns f.Statuses as strings. If there are none, it returns nil, which becomes NULL.
-func (f *Filter) statusTexts() (texts []string) {
-	for _, s := range f.Statuses {
-		texts = append(texts, string(s))
+// orNil returns e, or nil if it has no problems.
+func (e *ParamError) orNil() error {
+	if len(e.problems) == 0 {
+		return nil
 	}
-	return texts
+	return e
+}
+
+// Empty reports whether no parameter is given, so that every event matches.
+func (f *FilterParams) Empty() bool {
+	return len(f.Status) == 0 && f.EventType+f.AggregateType+f.AggregateID+f.OrderingKey+f.Outcome+f.Error+f.Since+f.Until == ""
+}
+
+// Check returns a *ParamError if values are invalid.
+func (f *FilterParams) Check() error { return f.check().orNil() }
+
+func (f *FilterParams) check() *ParamError {
+	e := &ParamError{}
+	for _, status := range f.statuses() {
+		e.require(slices.Contains(event.Statuses, event.Status(status)), "status must be PENDING, PUBLISHING, PUBLISHED, FAILED, DEAD or DISCARDED")
+	}
+	e.require(f.Outcome == "" || slices.Contains(Outcomes, f.Outcome), "outcome must be one of "+strings.Join(Outcomes, ", "))
+	const timeFormats = " must be a time such as 2026-05-04T13:00:00Z, a day such as 2026-05-04, or how long ago, such as 90m"
+	e.require(f.Since == "" || parseTime(f.Since, time.Now()).Valid, "since"+timeFormats)
+	e.require(f.Until == "" || parseTime(f.Until, time.Now()).Valid, "until"+timeFormats)
+	return e
+}
+
+// parseTime parses a time such as 2026-05-04T13:00:00Z, a day such as 2026-05-04 (in UTC), or a duration before now such as 90m. For any
+// other text the result is NULL.
+func parseTime(text string, now time.Time) pgtype.Timestamptz {
+	for _, layout := range []string{time.RFC3339Nano, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return pgtype.Timestamptz{Time: t, Valid: true}
+		}
+	}
+	d, err := time.ParseDuration(text)
+	return pgtype.Timestamptz{Time: now.Add(-d), Valid: err == nil && d >= 0}
+}
+
+// statuses returns f.Status in upper case. If there is none, it returns nil, which becomes NULL.
+func (f *FilterParams) statuses() (statuses []string) {
+	for _, s := range f.Status {
+		statuses = append(statuses, strings.ToUpper(s))
+	}
+	return statuses
 }
 
 // unpublishedOnly reports whether the filter excludes PUBLISHED events. Then the statements can use the small indexes events_new, events_due
 // and events_parked.
-func (f *Filter) unpublishedOnly() bool {
-	return len(f.Statuses) > 0 && !slices.Contains(f.Statuses, event.Published)
+func (f *FilterParams) unpublishedOnly() bool {
+	return len(f.Status) > 0 && !slices.Contains(f.statuses(), string(event.Published))
 }
 
 // maxIDSkew is the assumed maximum difference between the time in an event's id and created_at, which is the time when the event's
 // transaction began.
 const maxIDSkew = time.Hour
 
-// idRange returns the lowest and the highest id of events that can match the filter. UUIDs of version 7 contain the time, so the range
-// follows from Since and Until. If hasNonV7IDs is true, the range contains all ids.
-func (f *Filter) idRange(hasNonV7IDs bool) (lowest, highest uuid.UUID) {
-	lowest, highest = uuid.Nil, uuid.Max
-	if !f.Since.IsZero() && !hasNonV7IDs {
-		lowest = idAt(f.Since.Add(-maxIDSkew), 0)
+// matchingArgs returns the parameters of sql/fragment/matching.sql that select all events of the filter, in any order. UUIDs of version 7
+// contain the time, so Since and Until limit the range of ids, unless the search by id would meet other ids (hasNonV7IDs).
+func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.StrictNamedArgs, hasNonV7IDs bool, err error) {
+	now, err := o.databaseTime(ctx)
+	if err == nil && !f.unpublishedOnly() {
+		hasNonV7IDs, err = queryRow(ctx, o, o.sql.HasNonV7Ids, nil, pgx.RowTo[bool])
 	}
-	if !f.Until.IsZero() && !hasNonV7IDs {
-		highest = idAt(f.Until.Add(maxIDSkew), 0xff)
+	since, until := parseTime(f.Since, now), parseTime(f.Until, now)
+	lowest, highest := uuid.Nil, uuid.Max
+	if since.Valid && !hasNonV7IDs {
+		lowest = idAt(since.Time.Add(-maxIDSkew), 0)
 	}
-	return lowest, highest
-}
+	if until.Valid && !hasNonV7IDs {
+		highest = idAt(until.Time.Add(maxIDSkew), 0xff)
+	}
+	return pgx.StrictNamedArgs{
+		"statuses":       f.statuses(),
+		"event_type":     nullIfEmpty(f.EventType),
+		"aggregate_type": nullIfEmpty(f.AggregateType),
+		"aggregate_id":   nullIfEmpty(f.AggregateID),
+		"ordering_key":   nullIfEmpty(f.OrderingKey),
+		"outcome":        nullIfEmpty(f.Outcome),
+		"error":          nullIfEmpty(f.Error),
+		"since":          since,
+		"until":          until,
 
-// hasNonV7IDs reports whether some events have ids that are not UUIDs of version 7, and therefore do not contain the time.
-func (o *Outbox) hasNonV7IDs(ctx context.Context) (bool, error) {
-	return queryRow(ctx, o, o.sql.HasNonV7Ids, nil, pgx.RowTo[bool])
+		"unpublished_only": f.unpublishedOnly(), "lowest_id": lowest.String(), "highest_id": highest.String(),
+		"newest_first": nil, "max_events": nil, "after_id": nil, "after_sequence": nil,
+	}, hasNonV7IDs, err
 }
 
 // idAt returns the lowest id for the millisecond of t if filler is 0, or the highest if filler is 0xff. An id of version 7 (RFC 9562)
@@ -97,4 +147,12 @@ func idAt(t time.Time, filler byte) (id uuid.UUID) {
 		}
 	}
 	return id
+}
+
+// nullIfEmpty returns s, or nil if s is empty. As an argument of a statement, nil becomes NULL.
+func nullIfEmpty(s string) any {
+	if s == "" {
+		return nil
+	}
+	return s
 }

@@ -35,6 +35,9 @@ const MaxCountedWaiting = 1000
 
 // ListHeld returns up to limit ordering keys whose events wait for a FAILED or a DEAD event, sorted by the key.
 func (o *Outbox) ListHeld(ctx context.Context, limit int) (*HeldKeys, error) {
+	if err := CheckLimit(limit); err != nil {
+		return nil, err
+	}
 	args := pgx.StrictNamedArgs{"max_keys": math.MaxInt32, "max_counted": MaxCountedWaiting, "max_listed": limit + 1}
 	keys, err := query(ctx, o, o.sql.ListHeld, args, pgx.RowToStructByName[HeldKey])
 	if err != nil {

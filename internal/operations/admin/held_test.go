@@ -144,7 +144,7 @@ func TestHeldEventsAreNotRedelivered(t *testing.T) {
 	b := newBench(t)
 	ids := []uuid.UUID{b.ordered("k", "DEAD"), b.held("k")}
 	const refused = "it waits for an earlier event with the same ordering key, and will be sent after that one"
-	got := errorTexts(b.redeliver(Selection{IDs: ids}, ChangeOptions{Reason: "why"}))
+	got := b.apply(byIDs("redeliver", ids...))
 	if got[0] != "done" || got[1] != refused {
 		t.Errorf("%q", got)
 	}
@@ -169,15 +169,15 @@ func TestPreviewCountsWhatFollows(t *testing.T) {
 		"the first DEAD event is not selected":  {[]uuid.UUID{other}, 0},
 		"an event for which no other one waits": {[]uuid.UUID{second, alone}, 0},
 	} {
-		for _, redelivery := range []bool{true, false} {
-			p, err := b.Preview(t.Context(), Selection{IDs: test.ids}, redelivery, "")
+		for _, action := range []string{"redeliver", "discard"} {
+			p, err := b.Preview(t.Context(), byIDs(action, test.ids...))
 			if err != nil || p.Following != test.want {
 				t.Errorf("%s: %+v, %v; want %d", name, p, err, test.want)
 			}
 		}
 	}
-	s := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}, OrderingKey: "k"}}
-	if p, err := b.Preview(t.Context(), s, false, ""); err != nil || p.Count != 2 || p.Following != 3 {
+	byKey := byFilter("discard", FilterParams{Status: []string{"DEAD"}, OrderingKey: "k"})
+	if p, err := b.Preview(t.Context(), byKey); err != nil || p.Count != 2 || p.Following != 3 {
 		t.Errorf("by ordering key: %+v, %v", p, err)
 	}
 }
@@ -185,25 +185,23 @@ func TestPreviewCountsWhatFollows(t *testing.T) {
 // If a selected event became the first of its key during a discard of many, the relay could send it before the next transaction.
 func TestDiscardReleasesNoSelectedEvent(t *testing.T) {
 	t.Parallel()
-	for _, held := range []int{batchSize + 10, maxPinnedEvents + 10} { // selected by their ids, and by the filter
+	for _, held := range []int{batchSize + 10, maxLimit + 10} { // selected by their ids, and by the filter
 		b := newBench(t)
 		b.ordered("k", "DEAD")
 		b.exec(`insert into events (id, aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, holds_key)
 			select gen_random_uuid(), 'a', '1', 't', '{}', 'k', 'key', 'k', true from generate_series(1, $1)`, held)
-		s, err := b.Select(t.Context(), FilterParams{Status: []string{"PENDING", "DEAD", "PUBLISHED"}}, false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		change := byFilter("discard", withStatus(event.Pending, event.Dead, event.Published))
+		p := b.preview(change)
 		later := b.held("k")
 		const first = "select id from events where holds_key order by sequence limit 1"
 		dead := one[uuid.UUID](b, first)
-		err = b.Discard(t.Context(), s, ChangeOptions{Reason: "why"}, func([]ChangeResult) {
+		b.applyTo(change, p.Selection, func() {
 			if id := one[uuid.UUID](b, first); id != dead && id != later {
 				t.Fatalf("one of %d selected events is the first of its key", held)
 			}
 		})
-		if id := one[uuid.UUID](b, first); err != nil || id != later {
-			t.Errorf("the first event of the key is %s, %v; want %s", id, err, later)
+		if id := one[uuid.UUID](b, first); id != later {
+			t.Errorf("the first event of the key is %s; want %s", id, later)
 		}
 	}
 }

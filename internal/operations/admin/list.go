@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -21,6 +22,7 @@ type Event struct {
 	Status        event.Status `json:"status"`
 	WaitsFor      string       `json:"waits_for"` // such as relay, time or key; if PUBLISHING, the value before the claim
 	WaitsOn       *string      `json:"waits_on"`  // the ordering key, or the paused or rejected type, that the event waits for; otherwise null
+	IsPaused      bool         `json:"paused"`    // whether a pause keeps the event from being sent
 	Type          string       `json:"event_type"`
 	AggregateType string       `json:"aggregate_type"`
 	AggregateID   string       `json:"aggregate_id"`
@@ -40,7 +42,7 @@ type Event struct {
 // PageRequest selects a part of a list.
 type PageRequest struct {
 	After       string // EventPage.Next of the previous page; empty for the first page
-	Limit       int    // maximum number of events, at least 1
+	Limit       int    // maximum number of events, 1 to maxLimit
 	OldestFirst bool
 }
 
@@ -52,67 +54,62 @@ type EventPage struct {
 	Unordered bool `json:"unordered"`
 }
 
-// A cursor identifies the last event on a page by its id or its sequence number. For example, s42 means the sequence number 42. These are
-// the prefixes of cursors.
-const idPrefix, sequencePrefix = "i", "s"
+// maxLimit is the maximum number of events or ordering keys on a page.
+const maxLimit = 10_000
+
+// CheckLimit returns a *ParamError unless a page can have this size.
+func CheckLimit(limit int) error {
+	if limit < 1 || limit > maxLimit {
+		return &ParamError{[]string{fmt.Sprintf("limit must be 1 to %d", maxLimit)}}
+	}
+	return nil
+}
 
 // ErrCursor means that PageRequest.After is not a cursor, or that it is the cursor of a list with another filter.
-var ErrCursor = errors.New("the cursor does not belong to this list: repeat the filters that it was printed for")
+var ErrCursor error = &ParamError{[]string{"the cursor does not belong to this list: repeat the filters that it was printed for"}}
 
 // List returns one page of the events that match the filter, the newest first unless p.OldestFirst is set. It sorts events by id, or by
 // sequence number if the filter excludes PUBLISHED events. If only few of many PUBLISHED events match, List is slow, because it reads all
-// of them.
-func (o *Outbox) List(ctx context.Context, f Filter, p PageRequest) (*EventPage, error) {
-	prefix, cursorParam := idPrefix, "after_id"
-	if f.unpublishedOnly() {
-		prefix, cursorParam = sequencePrefix, "after_sequence"
-	}
-	after, err := parseCursor(prefix, p.After)
-	if err != nil {
+// of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
+func (o *Outbox) List(ctx context.Context, f FilterParams, p PageRequest) (*EventPage, error) {
+	if err := errors.Join(f.Check(), CheckLimit(p.Limit)); err != nil {
 		return nil, err
 	}
-	list := &EventPage{}
-	if !f.unpublishedOnly() {
-		if list.Unordered, err = o.hasNonV7IDs(ctx); err != nil {
-			return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
-		}
-	}
-	args := f.matchingArgs(list.Unordered)
-	args["newest_first"], args["max_events"], args[cursorParam] = !p.OldestFirst, p.Limit+1, after
-	list.Events, err = query(ctx, o, o.sql.ListEvents, args, pgx.RowToStructByName[Event])
+	args, hasNonV7IDs, err := o.matchingArgs(ctx, f)
 	if err != nil {
+		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
+	}
+	args["newest_first"], args["max_events"] = !p.OldestFirst, p.Limit+1
+	if sequence, err := strconv.ParseInt(strings.TrimPrefix(p.After, "s"), 10, 64); err == nil && f.unpublishedOnly() {
+		args["after_sequence"] = sequence
+	} else if id, err := uuid.Parse(strings.TrimPrefix(p.After, "i")); err == nil && !f.unpublishedOnly() {
+		args["after_id"] = id.String()
+	} else if p.After != "" {
+		return nil, ErrCursor
+	}
+	list := &EventPage{Unordered: hasNonV7IDs}
+	if list.Events, err = query(ctx, o, o.sql.ListEvents, args, pgx.RowToStructByName[Event]); err != nil {
 		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
 	if len(list.Events) > p.Limit {
 		list.Events = list.Events[:p.Limit]
 		last := &list.Events[p.Limit-1]
-		list.Next = prefix + last.ID.String()
-		if prefix == sequencePrefix {
-			list.Next = prefix + strconv.FormatInt(last.Sequence, 10)
+		if list.Next = "i" + last.ID.String(); f.unpublishedOnly() {
+			list.Next = "s" + strconv.FormatInt(last.Sequence, 10)
 		}
 	}
 	return list, nil
 }
 
-// parseCursor returns the id or the sequence number in a cursor, which must have the given prefix. If cursor is empty, it returns nil.
-func parseCursor(prefix, cursor string) (any, error) {
+// DescribeStatus returns the status, and whether the event is held or paused, such as "PENDING (paused)".
+func (e *Event) DescribeStatus() string {
 	switch {
-	case cursor == "":
-		return nil, nil
-	case cursor[:1] != prefix:
-		return nil, ErrCursor
-	case prefix == sequencePrefix:
-		n, err := strconv.ParseInt(cursor[1:], 10, 64)
-		if err != nil {
-			return nil, ErrCursor
-		}
-		return n, nil
+	case e.IsPaused:
+		return string(e.Status) + " (paused)"
+	case e.Status == event.Pending && e.IsHeld():
+		return string(e.Status) + " (held)"
 	}
-	id, err := uuid.Parse(cursor[1:])
-	if err != nil {
-		return nil, ErrCursor
-	}
-	return id.String(), nil
+	return string(e.Status)
 }
 
 // IsHeld reports whether the event waits for an earlier one with the same ordering key.
@@ -126,7 +123,7 @@ func (e *Event) WaitsForDestination() bool {
 // CanBeRedelivered reports whether the SQL function redeliver accepts the event.
 func (e *Event) CanBeRedelivered() bool {
 	isNeverDue := e.Status == event.Pending && e.AvailableAt == nil && !e.IsHeld() && e.WaitsFor != "resume"
-	return slices.Contains(redeliverableStatuses, e.Status) || e.WaitsForDestination() || isNeverDue
+	return slices.Contains(changeableStatuses["redeliver"], string(e.Status)) || e.WaitsForDestination() || isNeverDue
 }
 
 // DescribeWaitsFor returns what the event waits for, such as "an operator".

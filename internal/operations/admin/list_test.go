@@ -13,7 +13,7 @@ import (
 )
 
 // all returns the ids of all events in a list, which it reads in several pages.
-func (b *bench) all(f Filter, oldestFirst bool) (ids []uuid.UUID) {
+func (b *bench) all(f FilterParams, oldestFirst bool) (ids []uuid.UUID) {
 	b.tb.Helper()
 	page := PageRequest{Limit: 2, OldestFirst: oldestFirst}
 	for {
@@ -45,30 +45,29 @@ func TestFilters(t *testing.T) {
 		b.event("PUBLISHED"),
 		b.held("k"),
 	}
-	statuses := func(s ...event.Status) Filter { return Filter{Statuses: s} }
 	for name, test := range map[string]struct {
-		filter Filter
+		filter FilterParams
 		want   []int
 	}{
-		"all":              {Filter{}, []int{0, 1, 2, 3, 4, 5, 6, 7, 8}},
-		"published":        {statuses(event.Published), []int{0, 7}},
-		"pending":          {statuses(event.Pending), []int{1, 2, 8}},
-		"publishing":       {statuses(event.Publishing), []int{3}},
-		"failed":           {statuses(event.Failed), []int{4}},
-		"dead":             {statuses(event.Dead), []int{5}},
-		"discarded":        {statuses(event.Discarded), []int{6}},
-		"not published":    {statuses(event.Pending, event.Publishing, event.Failed, event.Dead, event.Discarded), []int{1, 2, 3, 4, 5, 6, 8}},
-		"mixed":            {statuses(event.Dead, event.Published), []int{0, 5, 7}},
-		"type":             {Filter{EventType: "order.late"}, []int{2}},
-		"aggregate":        {Filter{AggregateType: "order", AggregateID: "7"}, []int{0}},
-		"aggregate type":   {Filter{AggregateType: "bill"}, []int{4}},
-		"ordering key":     {Filter{OrderingKey: "k"}, []int{8}},
-		"outcome":          {Filter{Outcome: "returned"}, []int{4}},
-		"an earlier one":   {Filter{Outcome: "nacked"}, nil},
-		"error":            {Filter{Error: "No Queue"}, []int{4}},
-		"pattern in error": {Filter{Error: "%"}, nil},
-		"both":             {Filter{Statuses: []event.Status{event.Dead}, Error: "large"}, []int{5}},
-		"neither":          {Filter{Statuses: []event.Status{event.Dead}, EventType: "order.late"}, nil},
+		"all":              {FilterParams{}, []int{0, 1, 2, 3, 4, 5, 6, 7, 8}},
+		"published":        {withStatus(event.Published), []int{0, 7}},
+		"pending":          {withStatus(event.Pending), []int{1, 2, 8}},
+		"publishing":       {withStatus(event.Publishing), []int{3}},
+		"failed":           {withStatus(event.Failed), []int{4}},
+		"dead":             {withStatus(event.Dead), []int{5}},
+		"discarded":        {withStatus(event.Discarded), []int{6}},
+		"not published":    {withStatus(event.Pending, event.Publishing, event.Failed, event.Dead, event.Discarded), []int{1, 2, 3, 4, 5, 6, 8}},
+		"mixed":            {withStatus(event.Dead, event.Published), []int{0, 5, 7}},
+		"type":             {FilterParams{EventType: "order.late"}, []int{2}},
+		"aggregate":        {FilterParams{AggregateType: "order", AggregateID: "7"}, []int{0}},
+		"aggregate type":   {FilterParams{AggregateType: "bill"}, []int{4}},
+		"ordering key":     {FilterParams{OrderingKey: "k"}, []int{8}},
+		"outcome":          {FilterParams{Outcome: "returned"}, []int{4}},
+		"an earlier one":   {FilterParams{Outcome: "nacked"}, nil},
+		"error":            {FilterParams{Error: "No Queue"}, []int{4}},
+		"pattern in error": {FilterParams{Error: "%"}, nil},
+		"both":             {FilterParams{Status: []string{"DEAD"}, Error: "large"}, []int{5}},
+		"neither":          {FilterParams{Status: []string{"DEAD"}, EventType: "order.late"}, nil},
 	} {
 		var want []uuid.UUID
 		for _, i := range test.want {
@@ -97,24 +96,24 @@ func TestTimesBoundWhateverTheIDsAre(t *testing.T) {
 		return []string{"created_at", "'" + when.Format(time.RFC3339Nano) + "'", "id", "'" + id.String() + "'"}
 	}
 	old, middle, young := b.event("DEAD", at(72*time.Hour)...), b.event("DEAD", at(48*time.Hour)...), b.event("DEAD", at(24*time.Hour)...)
-	between := Filter{Since: now.Add(-60 * time.Hour), Until: now.Add(-30 * time.Hour)}
+	between := FilterParams{Since: "60h", Until: "30h"}
 	unpublished := between
-	unpublished.Statuses = []event.Status{event.Dead}
+	unpublished.Status = []string{"DEAD"}
 	check := func(want ...uuid.UUID) {
 		t.Helper()
-		for _, f := range []Filter{between, unpublished} {
+		for _, f := range []FilterParams{between, unpublished} {
 			if got := b.all(f, true); !slices.Equal(got, want) {
 				t.Errorf("got %v, want %v of %v, %v, %v", got, want, old, middle, young)
 			}
 		}
 	}
 	check(middle)
-	if list, err := b.List(t.Context(), Filter{}, PageRequest{Limit: 1}); err != nil || list.Unordered {
+	if list, err := b.List(t.Context(), FilterParams{}, PageRequest{Limit: 1}); err != nil || list.Unordered {
 		t.Errorf("all ids are of version 7: %+v, %v", list, err)
 	}
 	foreign := b.event("DEAD", append(at(40 * time.Hour)[:2], "id", "'ffffffff-0000-4000-8000-000000000000'")...)
 	check(middle, foreign)
-	if list, err := b.List(t.Context(), Filter{}, PageRequest{Limit: 1}); err != nil || !list.Unordered {
+	if list, err := b.List(t.Context(), FilterParams{}, PageRequest{Limit: 1}); err != nil || !list.Unordered {
 		t.Errorf("one id is not of version 7: %+v, %v", list, err)
 	}
 }
@@ -123,11 +122,11 @@ func TestCursorOfAnotherList(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	for _, after := range []string{"s1", "x", "i", "i1"} {
-		if _, err := b.List(t.Context(), Filter{}, PageRequest{After: after, Limit: 1}); !errors.Is(err, ErrCursor) {
+		if _, err := b.List(t.Context(), FilterParams{}, PageRequest{After: after, Limit: 1}); !errors.Is(err, ErrCursor) {
 			t.Errorf("%s: %v", after, err)
 		}
 	}
-	f := Filter{Statuses: []event.Status{event.Dead}}
+	f := FilterParams{Status: []string{"DEAD"}}
 	for _, after := range []string{"s", "sx", "i" + uuid.NewString()} {
 		if _, err := b.List(t.Context(), f, PageRequest{After: after, Limit: 1}); !errors.Is(err, ErrCursor) {
 			t.Errorf("%s: %v", after, err)
@@ -142,7 +141,7 @@ func TestWithoutASchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = o.List(t.Context(), Filter{}, PageRequest{Limit: 1})
+	_, err = o.List(t.Context(), FilterParams{}, PageRequest{Limit: 1})
 	if _, ok := errors.AsType[*sql.SchemaError](err); !ok {
 		t.Error(err)
 	}
@@ -155,9 +154,9 @@ func TestParseTime(t *testing.T) {
 		"90m": "2026-05-04T11:30:00Z", "2026-05-03": "2026-05-03T00:00:00Z", "2026-05-03T01:02:03+01:00": "2026-05-03T00:02:03Z",
 		"yesterday": "", "-1h": "", "": "",
 	} {
-		got, err := parseTime(text, now)
-		if want == "" && err == nil || want != "" && got.UTC().Format(time.RFC3339) != want {
-			t.Errorf("%q: %s, %v; want %q", text, got, err, want)
+		got := parseTime(text, now)
+		if got.Valid != (want != "") || got.Valid && got.Time.UTC().Format(time.RFC3339) != want {
+			t.Errorf("%q: %v; want %q", text, got, want)
 		}
 	}
 }
@@ -174,7 +173,7 @@ func TestListReadsOnlyOnePage(t *testing.T) {
 	for _, status := range []event.Status{event.Pending, event.Dead, event.Discarded} {
 		for _, page := range []PageRequest{{Limit: 10}, {Limit: 10, OldestFirst: true}, {Limit: 10, After: "s4500"}} {
 			before := one[int](b, reads)
-			_, err := b.List(t.Context(), Filter{Statuses: []event.Status{status}}, page)
+			_, err := b.List(t.Context(), withStatus(status), page)
 			if n := one[int](b, reads) - before; err != nil || n > 20 {
 				t.Errorf("%s, %+v: read %d rows, %v", status, page, n, err)
 			}

@@ -51,31 +51,75 @@ func (p *Pause) ResumeCommand() string {
 	return "outbox-relay resume --event-type=TYPE --reason WHY"
 }
 
-// PauseResult is the result of Outbox.Pause and Outbox.Resume.
+// PauseChange is a request to pause or resume.
+type PauseChange struct {
+	Request
+	EventType *string `json:"event_type"` // nil for the whole outbox
+}
+
+// Check returns a *ParamError if the change is invalid. ChangePause calls it, too.
+func (c *PauseChange) Check() error {
+	e := &ParamError{}
+	if c.EventType != nil {
+		e.require(*c.EventType != "", "name the event type; for the whole outbox, leave it out")
+		e.require(c.Action == "resume" || !strings.ContainsAny(*c.EventType, "*#"), "the event type can't be a pattern: pause each type by its name")
+	}
+	c.check(e)
+	return e.orNil()
+}
+
+// PauseResult is the result of ChangePause.
 type PauseResult struct {
-	Changed bool    `json:"done"`   // false if the pause existed already, or if there was none to end
-	Pauses  []Pause `json:"pauses"` // all pauses after the change
+	Changed bool    `json:"done"`              // false if the pause existed already, or if there was none to end
+	Pauses  []Pause `json:"pauses"`            // all pauses after the change
+	Warning string  `json:"warning,omitempty"` // set if the paused type may be misspelt
 }
 
-// Pause pauses the events of one type, or the whole outbox if eventType is nil. Events in flight are still sent. An empty type is an error.
-func (o *Outbox) Pause(ctx context.Context, eventType *string, options ChangeOptions) (PauseResult, error) {
-	return o.changePause(ctx, "pausing", o.sql.Pause, eventType, options)
+// Describe returns lines that sum up the result of the change.
+func (c *PauseChange) Describe(r PauseResult) string {
+	text := "no longer has a pause of its own"
+	switch {
+	case !r.Changed && c.Action == "pause":
+		text = "was paused already"
+	case !r.Changed:
+		text = "had no pause of its own, so nothing was changed"
+	case c.DryRun:
+		text = "would be " + c.Action + "d"
+	case c.Action == "pause":
+		text = "is paused; events in flight are still sent"
+	}
+	if r.Warning != "" {
+		text += "\nwarning: " + r.Warning
+	}
+	return DescribeScope(c.EventType) + " " + text
 }
 
-// Resume ends the pause of one type, or that of the whole outbox if eventType is nil. Other pauses remain.
-func (o *Outbox) Resume(ctx context.Context, eventType *string, options ChangeOptions) (PauseResult, error) {
-	return o.changePause(ctx, "resuming", o.sql.Resume, eventType, options)
-}
-
-func (o *Outbox) changePause(ctx context.Context, operation, statement string, eventType *string, options ChangeOptions) (r PauseResult, err error) {
-	if _, err = sql.ReadVersion(ctx, o.db, o.schema); err == nil {
-		args := pgx.StrictNamedArgs{"event_type": eventType, "reason": options.Reason, "os_user": nullIfEmpty(options.OSUser)}
+// ChangePause begins or ends a pause. Events in flight are still sent, and other pauses remain. In a dry run, Changed says what would happen.
+func (o *Outbox) ChangePause(ctx context.Context, c *PauseChange) (r PauseResult, err error) {
+	if err := c.Check(); err != nil {
+		return r, err
+	}
+	statement, isKnown := o.sql.Pause, true
+	if c.Action == "resume" {
+		statement = o.sql.Resume
+	}
+	if _, err = sql.ReadVersion(ctx, o.db, o.schema); err == nil && !c.DryRun {
+		args := pgx.StrictNamedArgs{"event_type": c.EventType, "reason": c.Reason, "os_user": nullIfEmpty(c.By)}
 		r.Changed, err = queryRow(ctx, o, statement, args, pgx.RowTo[bool])
 	}
-	if err != nil {
-		return r, fmt.Errorf("%s %s: %w", operation, DescribeScope(eventType), o.explain(ctx, err))
+	if err == nil && c.Action == "pause" && c.EventType != nil {
+		isKnown, err = queryRow(ctx, o, o.sql.HasEventType, pgx.StrictNamedArgs{"event_type": c.EventType}, pgx.RowTo[bool])
 	}
-	r.Pauses, err = o.Pauses(ctx)
+	if err != nil {
+		return r, fmt.Errorf("changing the pause of %s: %w", DescribeScope(c.EventType), o.explain(ctx, err))
+	}
+	if !isKnown {
+		r.Warning = "no recent event has this type: check its spelling"
+	}
+	if r.Pauses, err = o.Pauses(ctx); c.DryRun {
+		exists := slices.ContainsFunc(r.Pauses, func(p Pause) bool { return DescribeScope(p.EventType) == DescribeScope(c.EventType) })
+		r.Changed = exists == (c.Action == "resume")
+	}
 	return r, err
 }
 

@@ -16,30 +16,27 @@ func TestByFilterAllAndOnlyThoseTheOldestFirst(t *testing.T) {
 	b := newBench(t)
 	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
 		select 'a', n::text, case when n % 2 = 0 then 'even' else 'odd' end, '{}', 'DEAD', 'operator' from generate_series(1, $1) n`, 2*many)
-	even := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}, EventType: "even"}}
-	p, err := b.Preview(t.Context(), even, true, "")
-	if err != nil || p.Count != many || len(p.Groups) != 1 || p.Groups[0].Type != "even" || len(p.Warnings) != 0 {
-		t.Errorf("preview %+v, %v", p, err)
+	even := FilterParams{Status: []string{"DEAD"}, EventType: "even"}
+	change := byFilter("redeliver", even)
+	if p := b.preview(change); p.Count != many || len(p.Groups) != 1 || p.Groups[0].Type != "even" || len(p.Warnings) != 0 {
+		t.Errorf("preview %+v", p)
 	}
-	results := b.redeliver(even, ChangeOptions{Reason: "why"})
-	if len(results) != many || one[int](b, "select count(*) from events where status = 'PENDING' and event_type = 'even'") != many {
-		t.Errorf("%d events redelivered, want %d", len(results), many)
+	r := b.applyTo(change, Selection{Filter: even}, func() {
+		if !one[bool](b, `select coalesce(max(sequence) filter (where status = 'PENDING') < min(sequence) filter (where status = 'DEAD'), true)
+			from events where event_type = 'even'`) {
+			t.Error("not the oldest first")
+		}
+	})
+	if r.Changed != many || one[int](b, "select count(*) from events where status = 'PENDING' and event_type = 'even'") != many {
+		t.Errorf("%d events redelivered, want %d", r.Changed, many)
 	}
-	var got []string
-	for _, r := range results {
-		got = append(got, r.ID.String())
-	}
-	if !slices.Equal(got, one[[]string](b, "select array_agg(id::text order by sequence) from events where event_type = 'even'")) {
-		t.Error("not the oldest first")
-	}
-	const more = maxPinnedEvents - many + 1 // so that there is a second page
+	const more = maxLimit - many + 1 // so that there is a second page
 	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
 		select 'a', n::text, 'odd', '{}', 'DEAD', 'operator' from generate_series(1, $1) n`, more)
-	odd := Selection{Filter: Filter{Statuses: []event.Status{event.Dead}}}
-	n := 0
-	err = b.Discard(t.Context(), odd, ChangeOptions{Reason: "why"}, func(r []ChangeResult) { n += len(r) })
-	if err != nil || n != many+more || one[int](b, "select count(*) from events where status = 'DISCARDED' and event_type = 'odd'") != n {
-		t.Errorf("%d events discarded, %v; want %d", n, err, many+more)
+	change = byFilter("discard", withStatus(event.Dead))
+	n := b.applyTo(change, b.preview(change).Selection, nil).Changed
+	if n != many+more || one[int64](b, "select count(*) from events where status = 'DISCARDED' and event_type = 'odd'") != n {
+		t.Errorf("%d events discarded, want %d", n, many+more)
 	}
 }
 
@@ -49,17 +46,12 @@ func TestWhatArrivesLaterIsLeftAlone(t *testing.T) {
 	b := newBench(t)
 	b.event("PUBLISHED")
 	publishing := b.event("PUBLISHING")
-	s, err := b.Select(t.Context(), FilterParams{Status: []string{"PUBLISHED"}}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	change := byFilter("redeliver", withStatus(event.Published))
+	p := b.preview(change)
 	b.event("PUBLISHED")
 	b.exec("update events set status = 'PUBLISHED', published_at = now() where id = $1", publishing)
-	if p, err := b.Preview(t.Context(), s, true, ""); err != nil || p.Count != 1 {
-		t.Errorf("preview %+v, %v", p, err)
-	}
-	if results := b.redeliver(s, ChangeOptions{Reason: "why", Rate: 1000}); len(results) != 1 {
-		t.Errorf("%d events redelivered, want 1", len(results))
+	if r := b.applyTo(change, p.Selection, nil); p.Count != 1 || r.Done() != 1 {
+		t.Errorf("%d events in the preview, and %+v; want 1", p.Count, r)
 	}
 }
 
@@ -70,14 +62,10 @@ func TestFilterWithoutAStatus(t *testing.T) {
 	for _, status := range event.Statuses {
 		b.event(string(status))
 	}
-	for isRedelivery, want := range map[bool]string{false: "PENDING FAILED DEAD", true: "PUBLISHED FAILED DEAD"} {
-		s, err := b.Select(t.Context(), FilterParams{EventType: "order.placed"}, isRedelivery)
-		if err != nil {
-			t.Fatal(err)
-		}
-		p, err := b.Preview(t.Context(), s, isRedelivery, "")
-		if err != nil || p.Count != 3 || slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return !strings.Contains(want, string(g.Status)) }) {
-			t.Errorf("redelivery %t: %+v, %v; want %s", isRedelivery, p, err, want)
+	for action, want := range map[string]string{"discard": "PENDING FAILED DEAD", "redeliver": "PUBLISHED FAILED DEAD"} {
+		p := b.preview(byFilter(action, FilterParams{EventType: "order.placed"}))
+		if p.Count != 3 || slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return !strings.Contains(want, string(g.Status)) }) {
+			t.Errorf("%s: %+v; want %s", action, p, want)
 		}
 	}
 }
@@ -88,14 +76,11 @@ func TestWhatHasMovedOnMeanwhileIsLeftAlone(t *testing.T) {
 	b := newBench(t)
 	b.event("FAILED")
 	b.event("FAILED")
-	s := Selection{Filter: Filter{Statuses: []event.Status{event.Failed}}}
-	n := 0
-	err := b.Redeliver(t.Context(), s, ChangeOptions{Reason: "why", Rate: 1}, func(r []ChangeResult) {
-		n += len(r)
-		b.exec("update events set status = 'PUBLISHED', published_at = now()")
-	})
-	if err != nil || n != 1 || one[int](b, "select sum(redeliveries) from events") != 1 {
-		t.Errorf("%d events redelivered, %v; want 1: the other was published by itself", n, err)
+	change := byFilter("redeliver", withStatus(event.Failed))
+	change.Rate = 1
+	r := b.applyTo(change, b.preview(change).Selection, func() { b.exec("update events set status = 'PUBLISHED', published_at = now()") })
+	if r.Done() != 1 || r.Skipped != 1 || one[int](b, "select sum(redeliveries) from events") != 1 {
+		t.Errorf("%+v; want 1 event redelivered: the other was published by itself", r)
 	}
 }
 
@@ -112,7 +97,7 @@ func TestEventThatARelayWorksOnIsLeftAlone(t *testing.T) {
 	if _, err := tx.Exec(t.Context(), `select from "o""ut'box".events for update`); err != nil {
 		t.Fatal(err)
 	}
-	got := errorTexts(b.redeliver(Selection{IDs: []uuid.UUID{id}}, ChangeOptions{Reason: "why"}))
+	got := b.apply(byIDs("redeliver", id))
 	if !slices.Equal(got, []string{"a relay is working on it at this moment: try again"}) {
 		t.Errorf("%v", got)
 	}
@@ -135,28 +120,17 @@ func TestEventsThatWaitForTheirDestinationAreRedelivered(t *testing.T) {
 	b.rejected()
 	b.rejected("aggregate_id", "'other'")
 	b.event("PENDING")
-	preview := func(params FilterParams) (Selection, *Preview) {
-		t.Helper()
-		s, err := b.Select(t.Context(), params, true)
-		if err != nil {
-			t.Fatal(err)
-		}
-		p, err := b.Preview(t.Context(), s, true, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s, p
-	}
-	_, p := preview(FilterParams{Status: []string{"PENDING"}})
+	p := b.preview(byFilter("redeliver", withStatus(event.Pending)))
 	if p.Count != 4 || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "1 of type order.placed would stay as they are") {
 		t.Errorf("with a new event: %+v", p)
 	}
-	s, p := preview(FilterParams{Status: []string{"PENDING"}, Outcome: "nacked", AggregateID: "1"})
+	change := byFilter("redeliver", FilterParams{Status: []string{"PENDING"}, Outcome: "nacked", AggregateID: "1"})
+	p = b.preview(change)
 	if p.Count != 2 || len(p.Warnings) != 0 {
 		t.Errorf("only rejected events: %+v", p)
 	}
-	if got := errorTexts(b.redeliver(s, ChangeOptions{Reason: "their queue has room"})); !slices.Equal(got, []string{"done", "done"}) {
-		t.Errorf("%q", got)
+	if r := b.applyTo(change, p.Selection, nil); r.Changed != 2 {
+		t.Errorf("%+v", r)
 	}
 	if got := one[string](b, "select string_agg(waits_for, ' ' order by sequence) from events"); got != "time time destination relay" {
 		t.Errorf("the events wait for: %s", got)

@@ -128,7 +128,7 @@ func (s *Summary) read(ctx context.Context, db sql.Database) error {
 	return nil
 }
 
-// LockError means that a table of an outbox can't be read, because another transaction has locked it or waits to do so.
+// LockError means that a table of an outbox can't be used, because another transaction has locked it or waits to do so.
 type LockError struct {
 	Table  string
 	Holder string // such as "pid 123"
@@ -136,7 +136,7 @@ type LockError struct {
 
 func (e *LockError) Error() string { return "table " + e.Table + " is locked by " + e.Holder }
 
-// CheckNotLocked returns a *LockError at once if readers of the outbox would have to wait for a lock. Waiting with a timeout instead would
+// CheckNotLocked returns a *LockError at once if users of the outbox would have to wait for a lock. Waiting with a timeout instead would
 // take too long, because one transaction may have locked hundreds of outboxes.
 func CheckNotLocked(ctx context.Context, db sql.Database, schema string) error {
 	lock, err := sql.QueryOne(ctx, db, sql.ForDatabase().FindLock, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[LockError])

@@ -62,10 +62,10 @@ func (s *server) routes() http.Handler {
 	mux.Handle("GET /api/events", s.readHandler(s.list))
 	mux.Handle("GET /api/held", s.readHandler(s.listHeld))
 	mux.Handle("GET /api/events/{id}", s.readHandler(s.show))
-	mux.Handle("POST /api/redeliver", s.changeHandler(s.redeliver))
-	mux.Handle("POST /api/discard", s.changeHandler(s.discard))
-	mux.Handle("POST /api/pause", s.changeHandler(s.pauseEndpoint("pause", s.outbox.Pause)))
-	mux.Handle("POST /api/resume", s.changeHandler(s.pauseEndpoint("resume", s.outbox.Resume)))
+	mux.Handle("POST /api/redeliver", s.changeHandler(s.change("redeliver")))
+	mux.Handle("POST /api/discard", s.changeHandler(s.change("discard")))
+	mux.Handle("POST /api/pause", s.changeHandler(s.changePause("pause")))
+	mux.Handle("POST /api/resume", s.changeHandler(s.changePause("resume")))
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
 		writeError(w, &httpError{http.StatusNotFound, "unknown path or method; there is GET /api/status, /api/events, /api/events/ID and /api/held, " +
 			"and POST /api/redeliver, /api/discard, /api/pause and /api/resume"})
@@ -128,7 +128,7 @@ func writeError(w http.ResponseWriter, err error) {
 		code = httpErr.code
 	case errors.As(err, &notFoundErr):
 		code = http.StatusNotFound
-	case errors.As(err, &paramErr), errors.Is(err, admin.ErrCursor):
+	case errors.As(err, &paramErr):
 		code = http.StatusBadRequest
 	}
 	writeJSON(w, code, map[string]string{"error": err.Error()})

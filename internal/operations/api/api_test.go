@@ -136,7 +136,7 @@ func TestRead(t *testing.T) {
 	s.want(400, "GET", "/api/events?status=gone", "", "status must be PENDING, ")
 	s.want(400, "GET", "/api/events?outcome=typo", "", "outcome must be one of nacked, ")
 	s.want(400, "GET", "/api/events?since=soon", "", "since must be a time")
-	s.want(400, "GET", "/api/events?limit=1001", "", "limit must be 1 to 1000")
+	s.want(400, "GET", "/api/events?limit=10001", "", "limit must be 1 to 10000")
 	s.want(400, "GET", "/api/events?order=random", "", "order must be")
 	s.want(400, "GET", "/api/events?after=nonsense", "", "cursor")
 	s.want(404, "GET", "/api/nothing", "", "there is GET /api/status")
@@ -185,18 +185,20 @@ func TestChange(t *testing.T) {
 		t.Errorf("audit %q, %v", audit, err)
 	}
 	for body, part := range map[string]string{
-		`{"ids": ["` + ids[1] + `"]}`: "reason must not be empty",
-		`{"reason": "x"}`:             "give ids, or a filter",
-		`{"filter": {"status": ["DEAD"], "aggregate_id": ""}, "reason": "x"}`: "aggregate_id in the filter must not be empty",
-		`{"filter": {"status": [ ], "aggregate_id": "1"}, "reason": "x"}`:     "status in the filter must not be empty",
-		`{"filter": {"status": ["DEAD"], "aggregate": "1"}, "reason": "x"}`:   "unknown field",
-		`{"filter": {}, "reason": "x"}`:                                       "would select all events",
-		`{"filter": {"statu": "DEAD"}, "reason": "x"}`:                        "unknown field",
-		`{"ids": ["42"], "reason": "x"}`:                                      "invalid UUID",
-		`{"ids": ["` + ids[1] + `"], "reason": "x"} {}`:                       "a single JSON object",
-		`{"ids": ["` + ids[1] + `"], "rate": -1}`:                             "rate must not be negative",
-		`{"ids": ["` + ids[1] + `"], "queue": ""}`:                            "queue must be the name of a queue",
-		`{"ids": ["` + ids[1] + `"], "filter": {}, "by": ""}`:                 "either ids or a filter",
+		`{"ids": ["` + ids[1] + `"]}`: "give a reason",
+		`{"reason": "x"}`:             "choose at least one event",
+		`{"filter": {"status": ["DEAD"], "aggregate_id": ""}, "reason": "x"}`:        "aggregate_id must not be empty",
+		`{"filter": {"status": [ ], "aggregate_id": "1"}, "reason": "x"}`:            "status must not be empty",
+		`{"filter": {"status": ["DEAD"], "aggregate": "1"}, "reason": "x"}`:          "unknown field",
+		`{"filter": {}, "reason": "x"}`:                                              "choose at least one event",
+		`{"filter": {"statu": "DEAD"}, "reason": "x"}`:                               "unknown field",
+		`{"ids": ["42"], "reason": "x"}`:                                             "is a UUID",
+		`{"ids": ["` + ids[1] + `"], "reason": "x"} {}`:                              "after top-level value",
+		`{"ids": ["` + ids[1] + `"], "rate": -1}`:                                    "the rate must be",
+		`{"ids": ["` + ids[1] + `"], "queue": ""}`:                                   "queue must not be empty",
+		`{"ids": ["` + ids[1] + `"], "filter": {"status": ["DEAD"]}}`:                "either ids or a filter",
+		`{"ids": ["` + ids[1] + `"], "reason": " "}`:                                 "give a reason",
+		`{"ids": ["` + ids[1] + `"], "reason": "` + strings.Repeat("x", 1001) + `"}`: "must be shorter",
 		``: "EOF",
 	} {
 		s.want(400, "POST", "/api/redeliver", body, part)
@@ -267,11 +269,14 @@ func TestPause(t *testing.T) {
 	t.Parallel()
 	s := newTestAPI(t, func(o *api.Options) { o.ViewerToken = "the-token-of-a-viewer" })
 	s.want(403, "POST", "/api/pause", `{"reason": "r"}`, "error", "Authorization", "Bearer the-token-of-a-viewer")
-	for _, body := range []string{`{}`, `{"reason": "r", "event_type": ""}`, `{"reason": "r", "event_type": null}`, `{"reason": "r", "type": "a"}`} {
+	for _, body := range []string{
+		`{}`, `{"reason": "r", "event_type": ""}`, `{"reason": "r", "event_type": null}`, `{"reason": "r", "type": "a"}`,
+		`{"reason": " "}`, `{"reason": "r", "event_type": "order.*"}`,
+	} {
 		s.want(400, "POST", "/api/pause", body, "error")
 	}
 	s.want(200, "GET", "/api/status", "", `"pauses":[]`)
-	s.want(200, "POST", "/api/pause", `{"reason": "r", "event_type": "a", "by": "ann"}`, `"done":true`)
+	s.want(200, "POST", "/api/pause", `{"reason": "r", "event_type": "a", "by": "ann"}`, "check its spelling")
 	s.want(200, "POST", "/api/resume", `{"reason": "r"}`, `"done":false`)
 	s.want(200, "GET", "/api/status", "", `"event_type":"a","os_user":"ann"`)
 	s.want(200, "POST", "/api/resume", `{"reason": "r", "event_type": "a"}`, `{"done":true,"pauses":[]}`)

@@ -4,7 +4,6 @@
 package command
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -71,9 +70,17 @@ func (o *Output) AfterApply(l *config.Loader) error {
 // isJSON reports whether the output format is JSON.
 func (o *Output) isJSON() bool { return o.Output == "json" }
 
+// text returns the writer for output that is meant for people. It discards that output if the format is JSON.
+func (o *Output) text(env *Env) io.Writer {
+	if o.isJSON() {
+		return io.Discard
+	}
+	return env.Stdout
+}
+
 // singleConnConfig converts the configuration of a pool to that of a single connection. The connection does not prepare statements, so that
 // it also works through a pooler in transaction mode. If err is not nil, it is returned unchanged. So the two results of a function such as
-// [config.Database.PoolConfig] can be passed on without a check.
+// [config.Source.PoolConfig] can be passed on without a check.
 func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, err
@@ -86,44 +93,11 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 	return c, nil
 }
 
-// errManyOutboxes is the error of a command that works on one outbox, if the user has not chosen one.
-var errManyOutboxes = &UsageError{"the settings describe many outboxes: choose one with --outbox NAME (outbox-relay status lists them)"}
+// UsageError is a mistake in the command line that is noticed only while the command runs. The program then ends with exit code 2, as after
+// other mistakes in the command line.
+type UsageError struct{ text string }
 
-// connect opens a connection for a command that works on one outbox. The caller closes it with connection.Close.
-func connect(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
-	if d.HasMany() {
-		return nil, errManyOutboxes
-	}
-	c, err := singleConnConfig(d.PoolConfig())
-	if err != nil {
-		return nil, err
-	}
-	conn, err := connection.Connect(ctx, c)
-	if err != nil {
-		return nil, connection.ExplainError(err)
-	}
-	if d.IsMatch {
-		if err := sql.CheckMatch(ctx, conn, d.Schema); err != nil {
-			connection.Close(ctx, conn)
-			return nil, err
-		}
-	}
-	return conn, nil
-}
-
-// connectToOutbox is like connect, but returns a *sql.SchemaError if this build can't use the schema. If the role may not read the
-// version, the command goes on, because the role of a producer has no privilege for that.
-func connectToOutbox(ctx context.Context, d *config.Database) (*pgx.Conn, error) {
-	conn, err := connect(ctx, d)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := sql.ReadVersion(ctx, conn, d.Schema); err != nil && !isMissingPrivilege(err) {
-		connection.Close(ctx, conn)
-		return nil, err
-	}
-	return conn, nil
-}
+func (e *UsageError) Error() string { return e.text }
 
 // explainMissingPrivilege adds remedy to err if the database role lacks a privilege. It returns other errors unchanged.
 func explainMissingPrivilege(err error, remedy string) error {
@@ -141,7 +115,7 @@ func isMissingPrivilege(err error) bool {
 // DescribeError returns the text of a command's error. If --outbox was given, it is added to the commands that the text suggests.
 func DescribeError(parsed *kong.Context, err error) string {
 	for _, flag := range parsed.Flags() {
-		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" {
+		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" && !sql.IsPattern(orEmpty(name)) {
 			return admin.AddOutboxFlag(err.Error(), orEmpty(name))
 		}
 	}

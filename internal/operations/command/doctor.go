@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,18 +21,15 @@ import (
 // DoctorCommand checks PostgreSQL and RabbitMQ for problems that stop or delay events. It takes the same settings as the relay.
 type DoctorCommand struct {
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
-	config.Relay    `group:"Relay:"`
+	OutboxFlags
+	config.Relay `group:"Relay:"`
 }
 
 // Run prints the result of each check, or with --output json one document, {"findings": [...], "failures": N}. It returns an error if a
 // check failed.
 func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 	examine, printText := c.examineOne, printFindings
-	if c.HasMany() {
+	if c.IsMany {
 		examine, printText = c.examineAll, printCondensedFindings
 	}
 	findings, err := examine(ctx)
@@ -60,7 +56,7 @@ func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 
 // examineOne returns the findings of the only outbox, or of the chosen one.
 func (c *DoctorCommand) examineOne(ctx context.Context) ([]setup.Finding, error) {
-	o, err := c.options(cmp.Or(c.ChosenEntry, &c.Entries()[0]), c.Schema)
+	o, err := c.options(&c.ChosenEntries[0], c.ChosenSchema)
 	if err != nil {
 		return nil, err
 	}

@@ -25,9 +25,10 @@ const (
 
 // examineAll returns the findings of all outboxes. Notifications are tested once for each database, and each exchange is checked once.
 func (c *DoctorCommand) examineAll(ctx context.Context) (findings []setup.Finding, err error) {
-	entries := c.Entries()
-	if c.ChosenEntry != nil {
-		entries = []config.Entry{*c.ChosenEntry}
+	entries := c.ChosenEntries
+	outboxes, err := c.findOutboxes(ctx)
+	if err != nil {
+		return nil, err
 	}
 	options := map[string]doctor.Options{} // by the name of the entry
 	notifications := map[config.Source]*doctor.NotificationTest{}
@@ -39,20 +40,20 @@ func (c *DoctorCommand) examineAll(ctx context.Context) (findings []setup.Findin
 	}
 	var brokerCheck sync.WaitGroup
 	brokerCheck.Go(func() { findings = c.examineBrokers(ctx, entries, options) })
-	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) ([]setup.Finding, error) {
+	results := forEach(ctx, outboxes, func(ctx context.Context, conn *pgx.Conn, t *outbox) ([]setup.Finding, error) {
 		o := options[t.entry.Name]
 		o.Schema = t.schema
 		return doctor.ExamineOutbox(ctx, conn, o, notifications[t.entry.Database])
 	})
 	brokerCheck.Wait()
-	for _, r := range results {
+	for i, r := range outboxes {
 		if r.err != nil {
-			r.value = []setup.Finding{{Check: "PostgreSQL", Level: setup.Failure, Text: r.err.Error()}}
+			results[i] = []setup.Finding{{Check: "PostgreSQL", Level: setup.Failure, Text: r.err.Error()}}
 		}
-		findings = append(findings, nameFindings(r.value, r.name)...)
+		findings = append(findings, nameFindings(results[i], r.name)...)
 	}
 	for _, e := range entries {
-		if !slices.ContainsFunc(results, func(r visitResult[[]setup.Finding]) bool { return r.entry.Name == e.Name }) {
+		if !slices.ContainsFunc(outboxes, func(r *outbox) bool { return r.entry.Name == e.Name }) {
 			findings = append(findings, setup.Finding{Outbox: e.OutboxName(e.Schema), Check: "schema", Level: setup.Warning, Text: noOutboxText})
 		}
 	}

@@ -19,7 +19,6 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -41,10 +40,7 @@ type EnqueueCommand struct {
 	ID            string            `name:"id" placeholder:"UUID" help:"Id of the event; if not given, a new UUID."`
 	ContentType   *string           `name:"content-type" placeholder:"TYPE" help:"Content type of the message; if not given, application/json, or application/octet-stream with --payload-bytes."`
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
+	OutboxFlags
 }
 
 // AfterApply checks the values without using the database. Kong calls it after parsing.
@@ -103,12 +99,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 		}
 		c.Payload = &payload
 	}
-	conn, err := connectToOutbox(ctx, &c.Database)
-	if err != nil {
-		return err
-	}
-	defer connection.Close(ctx, conn)
-	id, err := c.enqueue(ctx, conn)
+	id, err := withOne(ctx, &c.OutboxFlags, c.enqueue)
 	if err != nil {
 		return c.explainError(err)
 	}
@@ -120,7 +111,10 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 }
 
 // enqueue inserts the event, and returns its id.
-func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string, err error) {
+func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn, o *outbox) (id string, err error) {
+	if _, err := o.open(ctx, conn); err != nil {
+		return "", err
+	}
 	var payload, payloadBytes, eventID any // nil becomes NULL in SQL
 	if c.PayloadBytes {
 		payloadBytes = []byte(*c.Payload)
@@ -130,7 +124,7 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn) (id string
 	if c.ID != "" {
 		eventID = c.ID
 	}
-	statements, err := sql.ForOperators(c.Schema)
+	statements, err := sql.ForOperators(o.schema)
 	if err != nil {
 		return "", err
 	}

@@ -1,17 +1,12 @@
 package command
 
 import (
-	"reflect"
-	"slices"
-	"time"
+	"fmt"
 
 	"github.com/alecthomas/kong"
-
-	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
-// Filter holds the flags that select events. An event must match all given flags.
+// Filter holds the flags that select events. An event must match all given flags. It has the fields of admin.FilterParams.
 type Filter struct {
 	Status        []string `name:"status" placeholder:"STATUS" help:"Status of the event: PENDING, PUBLISHING, PUBLISHED, FAILED, DEAD or DISCARDED; may be repeated."`
 	EventType     string   `name:"event-type" placeholder:"TYPE" help:"Type of the event, such as order.created."`
@@ -24,24 +19,13 @@ type Filter struct {
 	Until         string   `name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`
 }
 
-// filterParams converts the flags to the type of package admin, which has the same fields.
-func (f *Filter) filterParams() *admin.FilterParams { return (*admin.FilterParams)(f) }
-
-// AfterApply adds a problem to l for each flag with an invalid value. Kong calls it after parsing.
-func (f *Filter) AfterApply(ctx *kong.Context, l *config.Loader) error {
-	// A script may run the command with --aggregate-id="$ID", although the variable is not set. Without this check, the command would then
-	// select the events of all aggregates.
-	flags := reflect.ValueOf(f).Elem()
-	for i := range flags.NumField() {
-		name := flags.Type().Field(i).Tag.Get("name")
-		isGiven := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == name })
-		if isGiven && flags.Field(i).Len() == 0 {
-			l.AddProblem(name, "", "must not be empty")
+// AfterApply rejects filters with an empty value. A script may run the command with --aggregate-id="$ID", although the variable is not set.
+// The command would then select the events of all aggregates. Kong calls AfterApply after parsing.
+func (f *Filter) AfterApply(ctx *kong.Context) error {
+	for _, p := range ctx.Path {
+		if p.Flag != nil && p.Flag.Group != nil && p.Flag.Group.Key == "Which events:" && p.Flag.Target.Len() == 0 {
+			return fmt.Errorf("--%s must not be empty", p.Flag.Name)
 		}
-	}
-	_, paramErrs := f.filterParams().Parse(time.Time{})
-	for _, e := range paramErrs {
-		l.AddProblem(e.Name, e.Value, e.Requirement)
 	}
 	return nil
 }

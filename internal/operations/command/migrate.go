@@ -1,13 +1,18 @@
 package command
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -15,54 +20,131 @@ import (
 // same time.
 type MigrateCommand struct {
 	Print  bool `help:"Only print the SQL of all migrations, without connecting to the database."`
-	Grants bool `help:"Only print SQL for psql that creates four roles with the privileges that each needs, without connecting to the database."`
+	Grants bool `help:"Only print SQL for psql that creates four roles with the privileges that each needs. With a pattern, each outbox gets roles of its own for producers and consumers."`
 
 	Tenant *string `placeholder:"NAME" help:"With --grants: give producers and consumers the roles outbox_writer_NAME and outbox_consumer_NAME, instead of those that all outboxes share."`
 
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
+	OutboxFlags
 }
 
-// Run applies the missing migrations, and prints a line for each.
+// maxRoundInterval limits the growing pause between two rounds over the locked outboxes. Each round opens new connections.
+const maxRoundInterval = 4 * time.Second
+
+var errSchemaDropped = errors.New("the schema was dropped or renamed")
+
+// Run applies the missing migrations, and prints a line for each. It makes one attempt for each outbox, and then takes turns among those
+// that are locked.
 func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
-	if c.HasMany() {
-		if c.Print || c.Grants {
-			return errManyOutboxes
-		}
-		return c.runAll(ctx, env)
+	switch {
+	case c.Tenant != nil && !c.Grants:
+		return &UsageError{"--tenant needs --grants"}
+	case c.IsMany && (c.Print || c.Tenant != nil):
+		return errNeedsOneOutbox
+	case c.Print:
+		return sql.PrintMigrations(env.Stdout, c.ChosenSchema)
+	case c.Grants && len(c.ChosenEntries) > 1:
+		return &UsageError{"the SQL is for one database: choose one entry of the list with --outbox NAME"}
 	}
-	if c.Print {
-		return sql.PrintMigrations(env.Stdout, c.Schema)
-	}
-	if c.Grants {
-		return c.printGrants(env.Stdout, c.Schema)
-	}
-	conn, err := connect(ctx, &c.Database)
+	outboxes, err := c.findOutboxes(ctx)
 	if err != nil {
 		return err
 	}
-	defer connection.Close(ctx, conn)
-	progress := func(line string) { fmt.Fprintln(env.Stdout, line) }
-	if err := sql.Migrate(ctx, conn, c.Schema, progress); err != nil {
-		return explainMissingPrivilege(err, ownerRemedy)
+	if c.Grants {
+		return c.printGrants(ctx, env, outboxes)
 	}
-	return reportExposures(ctx, conn, c.Schema, c.IsMatch, progress)
+	p := progress{w: env.Stdout, total: len(outboxes)}
+	migrators := map[*outbox]*sql.Migrator{}
+	for _, o := range outboxes {
+		migrators[o] = &sql.Migrator{Schema: o.schema, Progress: func(line string) { p.print(o, line) }}
+	}
+	for pending, wait := outboxes, sql.MigrationRetryInterval; ; wait = min(2*wait, maxRoundInterval) {
+		isLocked := forEach(ctx, pending, func(ctx context.Context, conn *pgx.Conn, o *outbox) (bool, error) {
+			err := tryMigration(ctx, conn, o, migrators[o])
+			if errors.Is(err, sql.ErrLocked) {
+				return true, nil
+			}
+			p.done.Add(1)
+			return false, err
+		})
+		var locked []*outbox
+		for i, o := range pending {
+			if isLocked[i] {
+				locked = append(locked, o)
+			}
+		}
+		if pending = locked; len(pending) == 0 {
+			break
+		}
+		select {
+		case <-ctx.Done(): // the next round fails
+		case <-time.After(wait):
+		}
+	}
+	outboxes = slices.DeleteFunc(outboxes, func(o *outbox) bool { return errors.Is(o.err, errSchemaDropped) })
+	if err = checkFailures(outboxes); len(outboxes) == 0 {
+		fmt.Fprintln(env.Stdout, noOutboxText)
+	} else if err == nil && c.IsMany {
+		fmt.Fprintln(env.Stdout, formatOutboxCount(len(outboxes))+" up to date")
+	}
+	return err
 }
 
 // ownerRemedy is the remedy if a migration lacks a privilege.
 const ownerRemedy = "connect as the role that owns the schema, or as the owner of the database if there is no schema yet"
 
-// reportExposures reports untrusted roles that could put code into an outbox: as an error if a pattern has found the schema (isMatch), and
-// otherwise as a warning. Call it after the migration, because default privileges may have let them in.
-func reportExposures(ctx context.Context, conn *pgx.Conn, schema string, isMatch bool, progress func(line string)) error {
-	if isMatch {
-		return sql.CheckMatch(ctx, conn, schema)
+// tryMigration makes one attempt to migrate an outbox.
+func tryMigration(ctx context.Context, conn *pgx.Conn, o *outbox, m *sql.Migrator) error {
+	if o.isOneOfMany && o.isMatch() { // the search may be minutes old, and the migration would create a dropped schema again
+		if found, err := findSchemas(ctx, conn, o); len(found) == 0 {
+			return cmp.Or(err, errSchemaDropped)
+		}
 	}
-	exposures, err := sql.FindExposures(ctx, conn, schema)
+	if err := o.checkMatch(ctx, conn); err != nil {
+		return err
+	}
+	if err := m.Try(ctx, conn); err != nil {
+		return explainMissingPrivilege(err, ownerRemedy)
+	}
+	// Default privileges may have let untrusted roles in. That is an error if a pattern has found the schema, and otherwise a warning.
+	if o.isMatch() {
+		return o.checkMatch(ctx, conn)
+	}
+	exposures, err := sql.FindExposures(ctx, conn, o.schema)
 	if len(exposures) > 0 {
 		e := sql.JoinExposures(exposures)
-		progress("warning: " + e.Text + "; to fix it: " + e.Remedy)
+		m.Progress("warning: " + e.Text + "; to fix it: " + e.Remedy)
 	}
 	return err
+}
+
+// printGrants prints the SQL of --grants. An outbox of a pattern never gets the shared roles of producers and consumers, because these would
+// open each tenant to all others. Its roles have the whole name of the outbox, because the part that * matches may be the same for two.
+func (c *MigrateCommand) printGrants(ctx context.Context, env *Env, outboxes []*outbox) error {
+	if c.IsMany { // leave out schemas that are not trusted or not migrated
+		forEachOpen(ctx, outboxes, func(a *admin.Outbox, _ *outbox) (*admin.Outbox, error) { return a, nil })
+	}
+	for o := range succeeded(outboxes, outboxes) {
+		statements, err := sql.GrantStatements(o.schema), error(nil)
+		if c.Tenant != nil {
+			if statements, err = sql.TenantGrantStatements(o.schema, *c.Tenant); err != nil {
+				return &UsageError{"--tenant " + err.Error()}
+			}
+		} else if o.isMatch() || c.IsMany {
+			if statements, err = sql.TenantGrantStatements(o.schema, o.tenant()); err != nil {
+				o.err = fmt.Errorf("the roles can't have the outbox's name, which %w: use %s --grants --tenant NAME", err, o.suggest("migrate"))
+			}
+		}
+		if _, err := io.WriteString(env.Stdout, statements); err != nil {
+			return err
+		}
+	}
+	return checkFailures(outboxes)
+}
+
+// tenant returns the name of the outbox as part of the name of a role. It keeps the schema as it is, so that no two get the same name.
+func (o *outbox) tenant() string {
+	if o.entry.Name == "" {
+		return o.schema
+	}
+	return strings.ReplaceAll(o.entry.Name, "-", "_") + "_" + o.schema
 }

@@ -2,13 +2,9 @@ package command
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
-	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
@@ -21,62 +17,42 @@ type ResumeCommand struct{ PauseFlags }
 // PauseFlags are the flags of the commands pause and resume.
 type PauseFlags struct {
 	EventType *string `name:"event-type" placeholder:"TYPE" help:"Only events of exactly this type; if not given, the whole outbox."`
-	Reason    string  `name:"reason" required:"" placeholder:"WHY" help:"Why you do this. It is saved in the audit table."`
+	Reason    string  `name:"reason" placeholder:"WHY" help:"Why you do this; required, except with --dry-run. It is saved in the audit table."`
+	DryRun    bool    `name:"dry-run" help:"Show what would be changed, but change nothing."`
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
-}
-
-// AfterApply checks the flags without using the database. Kong calls it after parsing.
-func (c *PauseFlags) AfterApply() error {
-	switch {
-	case c.EventType != nil && *c.EventType == "": // such as --event-type="$TYPE" in a script that has not set the variable
-		return errors.New("--event-type must not be empty; for the whole outbox, leave it out")
-	case strings.TrimSpace(c.Reason) == "":
-		return errors.New("missing flags: --reason=WHY")
-	}
-	return nil
+	OutboxFlags
 }
 
 // Run begins the pause.
-func (c *PauseCommand) Run(ctx context.Context, env *Env) error {
-	return c.run(ctx, env, (*admin.Outbox).Pause, "is paused; events in flight are still sent", "was paused already")
-}
+func (c *PauseCommand) Run(ctx context.Context, env *Env) error { return c.run(ctx, env, "pause") }
 
 // Run ends the pause.
-func (c *ResumeCommand) Run(ctx context.Context, env *Env) error {
-	return c.run(ctx, env, (*admin.Outbox).Resume, "no longer has a pause of its own", "had no pause of its own, so nothing was changed")
-}
+func (c *ResumeCommand) Run(ctx context.Context, env *Env) error { return c.run(ctx, env, "resume") }
 
-// run calls change, and prints changedText or unchangedText, and then all pauses.
-func (c *PauseFlags) run(ctx context.Context, env *Env,
-	change func(*admin.Outbox, context.Context, *string, admin.ChangeOptions) (admin.PauseResult, error), changedText, unchangedText string,
-) error {
-	conn, err := connectToOutbox(ctx, &c.Database)
+// run prints the result for each outbox, and the pauses that apply afterwards.
+func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
+	change := &admin.PauseChange{Request: admin.Request{Action: action, Reason: c.Reason, By: osUser(), DryRun: c.DryRun}, EventType: c.EventType}
+	if err := change.Check(); err != nil {
+		return &UsageError{err.Error()}
+	}
+	outboxes, err := c.findOutboxesToChange(ctx)
 	if err != nil {
 		return err
 	}
-	defer connection.Close(ctx, conn)
-	o, err := admin.New(conn, c.Schema)
-	if err != nil {
-		return err
-	}
-	result, err := change(o, ctx, c.EventType, admin.ChangeOptions{Reason: c.Reason, OSUser: osUser()})
-	if err != nil {
-		return err
-	}
-	if c.isJSON() {
-		return json.NewEncoder(env.Stdout).Encode(result)
-	}
-	text := unchangedText
-	if result.Changed {
-		text = changedText
-	}
-	_, err = fmt.Fprintf(env.Stdout, "%s %s\n\n%s", admin.DescribeScope(c.EventType), text,
-		admin.AddOutboxFlag(formatPauses(result.Pauses), orEmpty(c.Outbox)))
-	return err
+	p := progress{w: c.text(env), total: len(outboxes)}
+	results := forEachOpen(ctx, outboxes, func(a *admin.Outbox, o *outbox) (*admin.PauseResult, error) {
+		result, err := a.ChangePause(ctx, change)
+		if err != nil {
+			return nil, err
+		}
+		text := change.Describe(result) + "\n"
+		if !c.IsMany || action == "resume" && len(result.Pauses) > 0 { // of many outboxes, only those that are still paused
+			text += admin.AddOutboxFlag(formatPauses(result.Pauses), o.name)
+		}
+		p.printResult(o, text)
+		return &result, nil
+	})
+	return finish(env, c.Output, &c.OutboxFlags, outboxes, results)
 }
 
 // formatPauses returns lines that describe the pauses, and say how to end each.

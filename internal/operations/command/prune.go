@@ -2,12 +2,12 @@ package command
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -18,10 +18,7 @@ type PruneCommand struct {
 	DryRun    bool           `name:"dry-run" help:"Show how many events would be deleted, but delete none."`
 	Retention time.Duration  `name:"retention" env:"OUTBOX_RETENTION" default:"72h" placeholder:"DURATION" help:"The relay's setting, used if --older-than is not given."`
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
+	OutboxFlags
 }
 
 // AfterApply sets the default of --older-than, and checks the value. Kong calls it after parsing.
@@ -35,53 +32,43 @@ func (c *PruneCommand) AfterApply(l *config.Loader) error {
 	return nil
 }
 
-// Run deletes the events in batches of some thousands, each in its own transaction.
-func (c *PruneCommand) Run(ctx context.Context, env *Env) error {
-	conn, err := connectToOutbox(ctx, &c.Database)
-	if err != nil {
-		return err
-	}
-	defer connection.Close(ctx, conn)
-	if c.DryRun {
-		o, err := admin.New(conn, c.Schema)
-		if err != nil {
-			return err
-		}
-		count, oldest, err := o.CountPrunable(ctx, *c.OlderThan)
-		if err != nil {
-			return err
-		}
-		return c.printCount(env, count, oldest)
-	}
-	pruned, err := scanner.PruneAll(ctx, conn, c.Schema, *c.OlderThan)
-	if err != nil {
-		return fmt.Errorf("%w; %s had been deleted before", err, formatEventCount(int(pruned.Deleted)))
-	}
-	if err := c.printCount(env, pruned.Deleted, nil); err != nil || pruned.Refused == 0 {
-		return err
-	}
-	return fmt.Errorf("the database refuses to delete %s more, such as %s: %w", formatEventCount(int(pruned.Refused)), pruned.RefusedID, pruned.RefusalError)
+// pruneResult is the JSON output of prune.
+type pruneResult struct {
+	Events int64      `json:"events"` // number of events that were deleted, or that --dry-run has found
+	DryRun bool       `json:"dry_run"`
+	Oldest *time.Time `json:"oldest,omitempty"` // with --dry-run, when the oldest of them was published or discarded
 }
 
-// printCount prints the number of events that were deleted, or that --dry-run has found. With --dry-run, oldest is the time when the oldest
-// of these events was published or discarded; otherwise it is nil.
-func (c *PruneCommand) printCount(env *Env, count int64, oldest *time.Time) error {
-	if c.isJSON() {
-		return json.NewEncoder(env.Stdout).Encode(struct {
-			Events int64      `json:"events"`
-			DryRun bool       `json:"dry_run"`
-			Oldest *time.Time `json:"oldest,omitempty"`
-		}{count, c.DryRun, oldest})
+// Run deletes the events in batches of some thousands, each in its own transaction.
+func (c *PruneCommand) Run(ctx context.Context, env *Env) error {
+	outboxes, err := c.findOutboxesToChange(ctx)
+	if err != nil {
+		return err
 	}
-	text := formatEventCount(int(count))
-	switch {
-	case !c.DryRun:
-		text += " deleted"
-	case count == 0:
-		text += " to delete"
-	default:
-		text += fmt.Sprintf(" would be deleted, the oldest was published or discarded at %s", admin.FormatTime(oldest))
-	}
-	_, err := fmt.Fprintln(env.Stdout, text)
-	return err
+	p := progress{w: c.text(env), total: len(outboxes)}
+	results := forEach(ctx, outboxes, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*pruneResult, error) {
+		a, err := o.open(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		if !c.DryRun {
+			pruned, err := scanner.PruneAll(ctx, conn, o.schema, *c.OlderThan)
+			p.printResult(o, formatEventCount(pruned.Deleted)+" deleted")
+			if err == nil && pruned.Refused > 0 {
+				err = fmt.Errorf("the database refuses to delete %d more, such as %s: %w", pruned.Refused, pruned.RefusedID, pruned.RefusalError)
+			}
+			return &pruneResult{Events: pruned.Deleted}, err
+		}
+		count, oldest, err := a.CountPrunable(ctx, *c.OlderThan)
+		switch {
+		case err != nil:
+			return nil, err
+		case count == 0:
+			p.printResult(o, "0 events to delete")
+		default:
+			p.printResult(o, formatEventCount(count)+" would be deleted, the oldest was published or discarded at "+admin.FormatTime(oldest))
+		}
+		return &pruneResult{count, true, oldest}, nil
+	})
+	return finish(env, c.Output, &c.OutboxFlags, outboxes, results)
 }

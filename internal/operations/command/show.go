@@ -13,10 +13,9 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
@@ -24,10 +23,7 @@ import (
 type ShowCommand struct {
 	ID string `arg:"" name:"id" help:"The event's id, which is also the message's id."`
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
+	OutboxFlags
 }
 
 // AfterApply checks the id. Kong calls it after parsing.
@@ -40,16 +36,13 @@ func (c *ShowCommand) AfterApply() error {
 
 // Run reads the event and prints it.
 func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
-	conn, err := connectToOutbox(ctx, &c.Database)
-	if err != nil {
-		return err
-	}
-	defer connection.Close(ctx, conn)
-	o, err := admin.New(conn, c.Schema)
-	if err != nil {
-		return err
-	}
-	d, err := o.Show(ctx, uuid.MustParse(c.ID), math.MaxInt64)
+	d, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*admin.Detail, error) {
+		a, err := o.open(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		return a.Show(ctx, uuid.MustParse(c.ID), math.MaxInt64)
+	})
 	if err != nil {
 		return err
 	}

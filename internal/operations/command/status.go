@@ -15,8 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/config"
-	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
@@ -25,10 +23,7 @@ import (
 // StatusCommand prints the number of events in each status, the owner of the outbox, and the connected relays.
 type StatusCommand struct {
 	Output
-
-	config.File     `group:"General:"`
-	config.Database `group:"PostgreSQL:"`
-	config.Choice   `group:"PostgreSQL:"`
+	OutboxFlags
 }
 
 // statuses explains each status, in the order of an event's life.
@@ -46,15 +41,15 @@ var statuses = []struct {
 
 // Run reads the status and prints it.
 func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
-	if c.HasMany() {
+	if c.IsMany {
 		return c.runAll(ctx, env)
 	}
-	conn, err := connect(ctx, &c.Database)
-	if err != nil {
-		return err
-	}
-	defer connection.Close(ctx, conn)
-	st, err := readFullStatus(ctx, conn, c.Schema, orEmpty(c.Outbox))
+	st, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*fullStatus, error) {
+		if err := o.checkMatch(ctx, conn); err != nil {
+			return nil, err
+		}
+		return readFullStatus(ctx, conn, o.schema, o.name)
+	})
 	if err != nil {
 		return err
 	}
@@ -62,7 +57,7 @@ func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
 		return json.NewEncoder(env.Stdout).Encode(st)
 	}
 	var text strings.Builder
-	if err := errors.Join(printStatus(&text, c.Schema, st.Status), printProblems(&text, st.Problems)); err != nil {
+	if err := errors.Join(printStatus(&text, c.ChosenSchema, st.Status), printProblems(&text, st.Problems)); err != nil {
 		return err
 	}
 	_, err = io.WriteString(env.Stdout, admin.AddOutboxFlag(text.String(), orEmpty(c.Outbox)))

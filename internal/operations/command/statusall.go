@@ -30,7 +30,11 @@ type outboxStatus struct {
 
 // runAll prints a line for each outbox, the worst first. It returns an error if an outbox can't be read.
 func (c *StatusCommand) runAll(ctx context.Context, env *Env) error {
-	results, err := visitAll(ctx, &c.Database, &c.Choice, func(ctx context.Context, conn *pgx.Conn, t target) (*fullStatus, error) {
+	found, err := c.findOutboxes(ctx)
+	if err != nil {
+		return err
+	}
+	results := forEach(ctx, found, func(ctx context.Context, conn *pgx.Conn, t *outbox) (*fullStatus, error) {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 		defer cancel()
 		if err := t.checkMatch(ctx, conn); err != nil {
@@ -41,12 +45,9 @@ func (c *StatusCommand) runAll(ctx context.Context, env *Env) error {
 		}
 		return readFullStatus(ctx, conn, t.schema, t.name)
 	})
-	if err != nil {
-		return err
-	}
 	outboxes, unread := []outboxStatus{}, 0
-	for _, r := range results {
-		o := outboxStatus{admin.NewSummary(r.name, r.schema), r.value}
+	for i, r := range found {
+		o := outboxStatus{admin.NewSummary(r.name, r.schema), results[i]}
 		if r.err != nil {
 			unread++
 			o.AddProblem(admin.Failing, r.err.Error())

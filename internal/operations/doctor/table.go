@@ -188,8 +188,8 @@ func (c *checker) checkReturnedEvents(ctx context.Context) {
 		c.addError(check, err, "")
 		return
 	}
-	list, err := o.List(ctx, admin.Filter{
-		Statuses: []event.Status{event.Failed, event.Dead}, Outcome: event.Returned.String(),
+	list, err := o.List(ctx, admin.FilterParams{
+		Status: []string{"FAILED", "DEAD"}, Outcome: event.Returned.String(),
 	}, admin.PageRequest{Limit: 100})
 	switch {
 	case err != nil:

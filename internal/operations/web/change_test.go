@@ -82,7 +82,7 @@ func TestChange(t *testing.T) {
 		t.Errorf("%d DEAD, %d PENDING, %d DISCARDED; want 1, 2 and 3", dead, pending, discarded)
 	}
 	for link, part := range map[string]string{
-		"change?action=redeliver": "Choose at least one event", "change?id=" + ids[0]: "Choose what to do",
+		"change?action=redeliver": "choose at least one event", "change?id=" + ids[0]: "choose what to do",
 		"change?action=discard&id=42":       "is a UUID",
 		"change?action=discard&status=gone": "status must be",
 	} {

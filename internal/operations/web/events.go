@@ -54,10 +54,8 @@ func (s *server) events(r *http.Request) (any, error) {
 	data.IsFiltered = !data.Filter.Empty()
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.ReadTimeout/3)
 	defer cancel()
-	filter, err := s.outbox.ParseFilter(ctx, data.Filter)
-	if err == nil {
-		data.List, err = s.outbox.List(ctx, filter, admin.PageRequest{After: q.Get("after"), Limit: eventsPerPage, OldestFirst: data.OldestFirst})
-	}
+	var err error
+	data.List, err = s.outbox.List(ctx, data.Filter, admin.PageRequest{After: q.Get("after"), Limit: eventsPerPage, OldestFirst: data.OldestFirst})
 	var paramErr *admin.ParamError
 	switch {
 	case errors.As(err, &paramErr), errors.Is(err, admin.ErrCursor):

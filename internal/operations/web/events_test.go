@@ -32,7 +32,7 @@ func TestEvents(t *testing.T) {
 	b.get("events?since=soon&aggregate_id=7")
 	b.want(200, "since must be a time", `value="7"`)
 	b.get("events?until=0001-01-01")
-	b.want(200, "until must be a time")
+	b.want(200, "No such events")
 	for _, query := range []string{"event_type=100%", "event_type=a;b", "event_type=%00", "event_type=%ff"} {
 		b.get("change?action=discard&status=DEAD&" + query)
 		b.want(400, "This URL is incomplete or damaged")

@@ -28,6 +28,7 @@ func TestPause(t *testing.T) {
 	b.get("./")
 	b.want(200, "verdict warn", "An operator has paused the outbox")
 	send(b, "pause", url.Values{"reason": {"r"}, "event_type": {"order.placed"}})
+	b.want(200, "is paused", "check its spelling")
 	send(b, "resume", url.Values{"reason": {"r"}})
 	b.want(200, "Event type order.placed is paused")
 	send(b, "resume", url.Values{"reason": {"r"}, "event_type": {"order.placed"}})

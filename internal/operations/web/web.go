@@ -64,7 +64,7 @@ var staticFiles embed.FS
 var templateFiles embed.FS
 
 // templates contains the HTML template of each view. The key is the name of the view.
-var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "outboxes", "overview", "pauses", "sign-in")
+var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "outboxes", "overview", "pauses", "sign-in", "warning")
 
 func parseTemplates(names ...string) map[string]*template.Template {
 	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(templateFiles, "templates/layout.html"))
@@ -119,8 +119,8 @@ func (s *server) handleViews(mux *http.ServeMux, prefix string) {
 	mux.Handle(get+"audit", s.viewHandler("audit", s.audit))
 	mux.Handle(get+"held", s.viewHandler("held", s.held))
 	mux.Handle(get+"pauses", s.viewHandler("pauses", s.pauses))
-	mux.Handle(post+"pause", s.formHandler(operator, s.pauseHandler("pause", s.outbox.Pause)))
-	mux.Handle(post+"resume", s.formHandler(operator, s.pauseHandler("resume", s.outbox.Resume)))
+	mux.Handle(post+"pause", s.formHandler(operator, s.pauseHandler("pause")))
+	mux.Handle(post+"resume", s.formHandler(operator, s.pauseHandler("resume")))
 	mux.Handle(get+"change", s.requireRole(operator, s.viewHandler("change", s.preview).ServeHTTP))
 	mux.Handle(post+"change", s.formHandler(operator, s.change))
 }

@@ -1,0 +1,198 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+// Selection contains the events of a Preview. It stays the same while the user reads the preview. But if more than maxLimit events match a
+// filter, it also includes events that match only later, for example because they fail. It never includes events that are inserted later.
+type Selection struct {
+	IDs    []string     `json:"-"` // nil selects all that match Filter
+	Filter FilterParams `json:"-"` // if IDs is set, only Filter.Status is used: events that have another status by now are not changed
+	Count  int64        `json:"count"`
+}
+
+// Preview describes the selected events before they are redelivered or discarded.
+type Preview struct {
+	Selection
+	Groups    []PreviewGroup `json:"groups"`    // one for each event type and status, the largest first
+	Oldest    *time.Time     `json:"oldest"`    // when the oldest event was created; null if there are no events
+	Newest    *time.Time     `json:"newest"`    // when the newest event was created; null if there are no events
+	Following int            `json:"following"` // number of waiting events that are sent after the selected ones; at most MaxCountedWaiting
+	Warnings  []string       `json:"warnings"`
+}
+
+// PreviewGroup describes the selected events that have the same type and status.
+type PreviewGroup struct {
+	Type   string       `json:"event_type"`
+	Status event.Status `json:"status"`
+	Count  int64        `json:"count"`
+	Oldest time.Time    `json:"oldest"`
+	Newest time.Time    `json:"newest"`
+	// RedeliverablePending is the number of PENDING events that a redelivery sends: they wait for their destination, or are never due.
+	RedeliverablePending int64 `json:"-"`
+}
+
+// Preview warns if a later event of the same aggregate is already PUBLISHED, because consumers would get the events in the wrong order. To
+// find this out, it reads at most maxLaterEvents later events.
+const maxLaterEvents = 100_000
+
+// changeableStatuses contains the statuses of the events that each action can change, besides PreviewGroup.RedeliverablePending.
+var changeableStatuses = map[string][]string{"redeliver": {"PUBLISHED", "FAILED", "DEAD"}, "discard": {"PENDING", "FAILED", "DEAD"}}
+
+// Preview selects and counts the events of a change. It warns about events that would not be changed. Before a redelivery, it also warns
+// about problems that consumers may have, for example because they have already handled an event.
+func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error) {
+	if err := c.Check(); err != nil {
+		return nil, err
+	}
+	p, ids := &Preview{Selection: Selection{IDs: c.IDs}, Groups: []PreviewGroup{}, Warnings: []string{}}, c.IDs
+	if len(ids) == 0 {
+		if p.Selection, ids, err = o.selectEvents(ctx, c); err != nil {
+			return nil, err
+		}
+	}
+	if err := o.countSelected(ctx, p); err != nil {
+		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
+	}
+	if p.Count == 0 {
+		return p, nil
+	}
+	args := pgx.StrictNamedArgs{"event_ids": ids, "max_counted": MaxCountedWaiting}
+	if p.Following, err = queryRow(ctx, o, o.sql.CountFollowing, args, pgx.RowTo[int]); err != nil {
+		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(ctx, err))
+	}
+	if c.Action == "redeliver" {
+		if p.Warnings, err = o.redeliveryWarnings(ctx, p, ids, c.Queue); err != nil {
+			return nil, fmt.Errorf("looking for what consumers may not expect: %w", o.explain(ctx, err))
+		}
+	}
+	for _, g := range p.Groups {
+		unchanged := g.Count - g.RedeliverablePending
+		if slices.Contains(changeableStatuses[c.Action], string(g.Status)) || unchanged == 0 {
+			continue
+		}
+		warning := fmt.Sprintf("%d of type %s would stay as they are: %s", unchanged, g.Type, g.Status)
+		if g.Status == event.Pending {
+			warning += ", and they do not wait for their destination"
+		}
+		p.Warnings = append(p.Warnings, warning)
+	}
+	return p, nil
+}
+
+// selectEvents returns the selection for the filter of a change, and the ids of its oldest maxLimit events.
+//
+// Without a status, the filter selects only events that can be changed. Otherwise a discard would work through all PUBLISHED events, and a
+// redelivery would repeat events that a relay publishes while the user reads the preview.
+func (o *Outbox) selectEvents(ctx context.Context, c *Change) (s Selection, ids []string, err error) {
+	f := c.Filter
+	if f.Status = f.statuses(); f.Status == nil {
+		f.Status = changeableStatuses[c.Action]
+	} else if c.Action == "discard" && slices.ContainsFunc(f.Status, func(status string) bool { return status != "PUBLISHED" }) {
+		f.Status = slices.DeleteFunc(f.Status, func(status string) bool { return status == "PUBLISHED" }) // so that List sorts by sequence
+	}
+	ids, next, err := o.listIDs(ctx, f, PageRequest{Limit: maxLimit, OldestFirst: true})
+	if err != nil || next == "" {
+		return Selection{IDs: ids, Filter: FilterParams{Status: f.Status}}, ids, err
+	}
+	// There are too many ids to keep. Fixed times exclude the events that are inserted later.
+	now, err := o.databaseTime(ctx)
+	if since := parseTime(f.Since, now); since.Valid {
+		f.Since = since.Time.UTC().Format(time.RFC3339Nano)
+	}
+	if until := parseTime(f.Until, now); until.Valid && until.Time.Before(now) {
+		now = until.Time
+	}
+	f.Until = now.UTC().Format(time.RFC3339Nano)
+	return Selection{Filter: f}, ids, err
+}
+
+// listIDs is like List, but returns only the ids and the next cursor.
+func (o *Outbox) listIDs(ctx context.Context, f FilterParams, p PageRequest) (ids []string, next string, err error) {
+	list, err := o.List(ctx, f, p)
+	if err != nil {
+		return nil, "", err
+	}
+	ids = make([]string, len(list.Events))
+	for i := range ids {
+		ids[i] = list.Events[i].ID.String()
+	}
+	return ids, list.Next, nil
+}
+
+// countSelected fills in the groups and the totals of p.
+func (o *Outbox) countSelected(ctx context.Context, p *Preview) error {
+	args, _, err := o.matchingArgs(ctx, p.Filter)
+	if err != nil {
+		return err
+	}
+	args["event_ids"], args["max_groups"] = p.IDs, batchSize
+	type groupRow struct {
+		PreviewGroup
+		TotalCount               int64
+		TotalOldest, TotalNewest *time.Time
+	}
+	rows, err := query(ctx, o, o.sql.Preview, args, pgx.RowToStructByName[groupRow])
+	for _, row := range rows {
+		p.Groups, p.Count, p.Oldest, p.Newest = append(p.Groups, row.PreviewGroup), row.TotalCount, row.TotalOldest, row.TotalNewest
+	}
+	return err
+}
+
+// redeliveryRisks is the row of sql/statement/redelivery_warnings.sql.
+type redeliveryRisks struct {
+	LaterEventsRead  int        // number of newer events read for OvertakenCount, at most maxLaterEvents
+	OvertakenCount   int        // number of events that are older than a PUBLISHED event of the same aggregate
+	OvertakenID      *string    // one of these events
+	ForgottenCount   int        // number of events that consumers may handle again, because their inbox rows may be deleted
+	ForgottenID      *string    // one of these events
+	OldestInboxRowAt *time.Time // time of the oldest inbox row of the consumer with the shortest history; nil if the inbox is empty
+	SingleQueueCount int        // number of events that were redelivered to only one queue, and have not reached it
+	ExampleQueue     *string    // the queue of one of these events
+}
+
+// redeliveryWarnings returns warnings about events that consumers would handle a second time, or after newer events. It also warns if
+// events would reach other queues than the user may expect. It checks only the events in ids.
+func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []string, queue *string) ([]string, error) {
+	args := pgx.StrictNamedArgs{"event_ids": ids, "max_later": maxLaterEvents}
+	risks, err := queryRow(ctx, o, o.sql.RedeliveryWarnings, args, pgx.RowToStructByName[redeliveryRisks])
+	if err != nil {
+		return nil, err
+	}
+	warnings := []string{}
+	if queue != nil {
+		warnings = append(warnings, fmt.Sprintf("if RabbitMQ has no queue %q, the events will fail, and their last error will say so", *queue))
+	} else if risks.SingleQueueCount > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and have not "+
+			"reached it: unless you name it again, each queue that is bound for them gets them", risks.SingleQueueCount, *risks.ExampleQueue))
+	}
+	if p.IDs == nil {
+		warnings = append(warnings, fmt.Sprintf("only the oldest %d events were checked for the warnings below", len(ids)))
+	}
+	if risks.LaterEventsRead == maxLaterEvents {
+		warnings = append(warnings, fmt.Sprintf("many events were created later, and only the first %d of them were checked for "+
+			"whether one of the same aggregate is already PUBLISHED", maxLaterEvents))
+	}
+	if risks.OvertakenCount > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d of them are older than an event of the same aggregate that is PUBLISHED "+
+			"already, such as %s: a consumer that relies on the order of events may replace newer data with older", risks.OvertakenCount, *risks.OvertakenID))
+	}
+	if risks.ForgottenCount > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d of them are older than the oldest row of the inbox table for some consumer (%s), such as %s: "+
+			"consumers that have handled them may not remember it, and handle them again",
+			risks.ForgottenCount, risks.OldestInboxRowAt.Format(time.RFC3339), *risks.ForgottenID))
+	}
+	if risks.OldestInboxRowAt == nil && slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return g.Status == event.Published }) {
+		warnings = append(warnings, "consumers may already have received the PUBLISHED events, and the inbox table here is empty: make sure that "+
+			"consumers remember in another way which events they have handled")
+	}
+	return warnings, nil
+}
