@@ -8,26 +8,18 @@ import (
 // database, so that other processes, such as `outbox-relay status`, can show it. Some JSON names differ from the names of the fields. They
 // must not change, because relays of other versions and scripts read them.
 type Report struct {
-	PeriodSeconds       float64             `json:"span_seconds"`       // length of the period that the report covers
-	Wake                string              `json:"wake"`               // the setting --wake: notify or none
-	ListenerConnected   bool                `json:"listener_connected"` // whether the relay receives notifications
-	RoundTripSeconds    float64             `json:"echo_seconds"`       // round trip of the last test notification; 0 if none has arrived
-	ScanIntervalSeconds float64             `json:"scan_interval_seconds"`
-	AfterDead           string              `json:"after_dead"` // the setting --after-dead: wait or continue
-	Events              int64               `json:"events"`
-	MissedNotifications int64               `json:"missed_notifications"`      // number of events whose notification was lost
-	NotificationsFail   bool                `json:"notifications_are_missing"` // whether a notification was lost, and none has arrived since
-	FoundByReason       map[string]LagStats `json:"found"`                     // by the reason for polling the table, such as notify or scan
-	Advice              string              `json:"advice"`                    // tells people whether to change --scan-interval
+	PeriodSeconds       float64          `json:"span_seconds"`       // length of the period that the report covers
+	Wake                string           `json:"wake"`               // the setting --wake: notify or none
+	ListenerConnected   bool             `json:"listener_connected"` // whether the relay receives notifications
+	RoundTripSeconds    float64          `json:"echo_seconds"`       // round trip of the last test notification; 0 if none has arrived
+	ScanIntervalSeconds float64          `json:"scan_interval_seconds"`
+	AfterDead           string           `json:"after_dead"` // the setting --after-dead: wait or continue
+	Events              int64            `json:"events"`
+	MissedNotifications int64            `json:"missed_notifications"`      // number of events whose notification was lost
+	NotificationsFail   bool             `json:"notifications_are_missing"` // whether a notification was lost, and none has arrived since
+	FoundByReason       map[string]int64 `json:"found"`                     // number of events, by the reason for polling the table, such as notify or scan
 	// History contains the last 60 minutes, the oldest first. The last one is the current minute, which is not over yet.
 	History []MinuteStats `json:"history"`
-}
-
-// LagStats summarizes the events that a relay found when it polled the table for one reason, such as a notification.
-type LagStats struct {
-	Events        int64   `json:"events"`
-	LagP50Seconds float64 `json:"lag_p50_seconds"` // median of the time from when an event could be sent until it was published
-	LagP99Seconds float64 `json:"lag_p99_seconds"` // 99th percentile of the same
 }
 
 // MinuteStats summarizes the events that a relay published in one minute. The lag of an event is the time from when it could first be sent

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -53,10 +54,19 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 		`"msg":"scan interval changed","scan_interval":"200ms","was":"1h0m0s"`, "log level changed",
 		`only scan-interval and log-level change while the relay runs","settings":["batch-size"]`)
 	interval(0.2)
+	statusSays := func(want string) {
+		t.Helper()
+		o.eventually("status says "+want, func() bool {
+			_, said := o.run("status", "--schema="+o.schema)
+			return strings.Contains(said, want)
+		})
+	}
+	statusSays("200ms (now)")
 	l := newLedger()
 	o.exec("alter table " + o.events + " disable trigger events_notify")
 	o.insert(l, "unrung", 1)
 	o.reconcile(l, c) // found by the scan
+	statusSays("Keep 200ms: events wait for the scan, because notifications were lost")
 	o.eventually("the relay logs at debug level", func() bool {
 		return strings.Contains(relay.log.String(), `"level":"DEBUG","msg":"claimed","component":"relay"`)
 	})
@@ -72,10 +82,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	relay := o.relay().ready()
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
-		return strings.Contains(said, "found them: none") && strings.Contains(said, "listener: connected, hears") &&
-			strings.Contains(said, "--scan-interval 5s costs an idle relay up to 22 statements a minute") ||
-			// it did before the listener was connected
-			strings.Contains(said, "listener: NOT CONNECTED")
+		return regexp.MustCompile(`(?s)published none.*\n5s \(now\) +5s +22 +0 of 0\n.*\nKeep 5s`).MatchString(said)
 	})
 	relay.stop()
 }

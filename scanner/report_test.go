@@ -17,7 +17,7 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 	s := table.scanner(o)
 	table.exec("insert into outbox.relays values ('host/0', now() - interval '8 days', '{}'), ('host/2', now() - interval '6 days', '{}')")
 	for events := range int64(2) {
-		if err := s.SaveReport(t.Context(), event.Report{Wake: "notify", Events: events, FoundByReason: map[string]event.LagStats{"scan": {Events: 3, LagP99Seconds: 0.5}}}); err != nil {
+		if err := s.SaveReport(t.Context(), event.Report{Wake: "notify", Events: events, FoundByReason: map[string]int64{"scan": 3}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -26,7 +26,7 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	var report event.Report
-	if err := json.Unmarshal(text, &report); err != nil || report.Events != 1 || report.FoundByReason["scan"].LagP99Seconds != 0.5 {
+	if err := json.Unmarshal(text, &report); err != nil || report.Events != 1 || report.FoundByReason["scan"] != 3 {
 		t.Errorf("%s, %v", text, err)
 	}
 	var left int

@@ -28,13 +28,6 @@ func (h *lagHistogram) add(lag time.Duration) {
 	h.buckets[bucketOf(lag)]++
 }
 
-func (h *lagHistogram) merge(other *lagHistogram) {
-	h.events += other.events
-	for i, n := range other.buckets {
-		h.buckets[i] += n
-	}
-}
-
 // quantile returns an approximation of the quantile q, which is 0 to 1: the middle of the bucket that contains it. It returns 0 if the
 // histogram is empty.
 func (h *lagHistogram) quantile(q float64) time.Duration {

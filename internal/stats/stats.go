@@ -1,6 +1,5 @@
-// Package stats counts the events that a relay has published in the last 24 hours, and measures their lag. The lag of an event is the time
-// from when it could first be sent until RabbitMQ confirmed it. There are separate counts for each reason why the relay polled the table,
-// such as a notification or a regular scan. `outbox-relay status` and the operations page show the result.
+// Package stats counts the events that a relay has published in the last 24 hours, and measures their lag in the last hour. The lag of an
+// event is the time from when it could first be sent until RabbitMQ confirmed it. `outbox-relay status` and the operations page show the result.
 package stats
 
 import (
@@ -22,18 +21,18 @@ type Stats struct {
 	notifiedAt time.Time // when the relay last published an event because of a notification
 }
 
-// counts are the counts for a period of time, such as an hour.
+// counts are the counts of one hour.
 type counts struct {
-	began               time.Time                // when the period began
-	missedNotifications int64                    // number of events that a scan found because their notification was lost
-	lagsByReason        map[string]*lagHistogram // lags of the published events; the keys are reasons for polling the table, such as notify
+	began               time.Time
+	missedNotifications int64            // number of events that a scan found because their notification was lost
+	published           map[string]int64 // number of events, by the reason for polling the table, such as notify
 }
 
 // New returns a Stats without events.
 func New() *Stats { return &Stats{hours: []*counts{newCounts(time.Now())}} }
 
 func newCounts(began time.Time) *counts {
-	return &counts{began: began, lagsByReason: map[string]*lagHistogram{}}
+	return &counts{began: began, published: map[string]int64{}}
 }
 
 // AddPublished counts events that were published now. lags contains the lag of each event. reason is why the relay polled the table when it
@@ -48,9 +47,9 @@ func (s *Stats) AddPublished(reason string, notified bool, lags []time.Duration)
 	if notified {
 		s.notifiedAt = now
 	}
-	histogram, minute := s.currentHour(now).lagsOf(reason), s.history.at(now)
+	s.currentHour(now).published[reason] += int64(len(lags))
+	minute := s.history.at(now)
 	for _, lag := range lags {
-		histogram.add(lag)
 		minute.add(lag)
 	}
 }
@@ -75,44 +74,20 @@ func (s *Stats) currentHour(now time.Time) *counts {
 	return s.hours[len(s.hours)-1]
 }
 
-// AddToReport adds the counts of the last 24 hours to a report, and advice about --scan-interval. The report must already contain Wake and
-// ScanIntervalSeconds, because the advice depends on them.
+// AddToReport adds the counts of the last 24 hours to a report.
 func (s *Stats) AddToReport(report *event.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.currentHour(now) // deletes old hours
-	total := newCounts(s.hours[0].began)
+	report.PeriodSeconds, report.FoundByReason = now.Sub(s.hours[0].began).Seconds(), map[string]int64{}
 	for _, hour := range s.hours {
-		total.merge(hour)
-	}
-	report.PeriodSeconds, report.MissedNotifications = now.Sub(total.began).Seconds(), total.missedNotifications
-	report.NotificationsFail = total.missedNotifications > 0 && s.missedAt.After(s.notifiedAt)
-	report.FoundByReason = map[string]event.LagStats{}
-	for reason, h := range total.lagsByReason {
-		report.Events += h.events
-		report.FoundByReason[reason] = event.LagStats{
-			Events: h.events, LagP50Seconds: h.quantile(0.5).Seconds(), LagP99Seconds: h.quantile(0.99).Seconds(),
+		report.MissedNotifications += hour.missedNotifications
+		for reason, events := range hour.published {
+			report.Events += events
+			report.FoundByReason[reason] += events
 		}
 	}
-	report.Advice = adviceFor(report, s.missedAt)
+	report.NotificationsFail = report.MissedNotifications > 0 && s.missedAt.After(s.notifiedAt)
 	report.History = s.history.minutes(now)
-}
-
-// merge adds the counts of another period.
-func (c *counts) merge(other *counts) {
-	c.missedNotifications += other.missedNotifications
-	for reason, lags := range other.lagsByReason {
-		c.lagsOf(reason).merge(lags)
-	}
-}
-
-// lagsOf returns the histogram of c.lagsByReason for a reason, such as notify. If there is none yet, lagsOf adds an empty one.
-func (c *counts) lagsOf(reason string) *lagHistogram {
-	h := c.lagsByReason[reason]
-	if h == nil {
-		h = &lagHistogram{}
-		c.lagsByReason[reason] = h
-	}
-	return h
 }

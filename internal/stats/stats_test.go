@@ -1,6 +1,8 @@
 package stats
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,25 +10,24 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-func TestAdvice(t *testing.T) {
-	const day = 24 * time.Hour
+func TestTuningEndsInANumber(t *testing.T) {
 	for _, c := range []struct {
-		events, missed int64
-		span, interval time.Duration
-		wake, want     string
+		seconds       float64
+		wake          string
+		missed        int64
+		table, advice string
 	}{
-		{84201, 0, day, 5 * time.Second, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval); 30s would cost 12"},
-		{84201, 0, day, time.Minute, "notify", "0 of 84,201 events had to wait for the scan in the last 24h. --scan-interval 1m costs an idle relay up to 11 statements a minute (10 of them at any interval), so a longer one saves little"},
-		{12, 0, day, 5 * time.Second, "notify", "0 of 12 events had to wait for the scan in the last 24h. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval). Before you change it, wait for 1,000 events and 1h"},
-		{5000, 0, 90 * time.Second, 7 * time.Second, "notify", "0 of 5,000 events had to wait for the scan in the last 1m30s. --scan-interval 7s costs an idle relay up to 19 statements a minute (10 of them at any interval). Before you change it, wait for 1,000 events and 1h"},
-		{5020, 20, 2*time.Hour + 5*time.Minute, 5 * time.Second, "notify", "20 of 5,020 events had to wait for the scan in the last 2h5m, the latest 3m ago, because no notification came. --scan-interval 5s costs an idle relay up to 22 statements a minute (10 of them at any interval); with a longer one they would have waited longer"},
-		{9, 0, day, 10 * time.Millisecond, "none", "with --wake=none the relay looks at every scan interval, and more often while events come: --scan-interval 10ms costs an idle relay up to 6,006 statements a minute (6 of them at any interval)"},
+		{5, "notify", 0, "[{1 false 70} {5 true 22} {30 false 12}] 0", "Keep 5s: the interval does not matter"},
+		{5, "notify", 2, "[{1 false 70} {5 true 22} {30 false 12}] 2", "Choose 1s, unless a delay of 5s does no harm"},
+		{60, "notify", 2, "[{1 false 70} {60 true 11} {120 false 11}] 2", "Choose 1s"},
+		{1, "notify", 2, "[{0.2 false 310} {1 true 70} {5 false 22}] 2", "Keep 1s: events wait"},
+		{1, "notify", 0, "[{0.2 false 310} {1 true 70} {5 false 22}] 0", "Choose 5s"},
+		{5, "none", 0, "[{1 false 66} {5 true 18} {30 false 8}] 3", "Choose 1s"},
+		{0.01, "none", 0, "[{0.01 true 6006} {5 false 18}] 3", "Keep 10ms"},
 	} {
-		report := &event.Report{
-			Events: c.events, MissedNotifications: c.missed, PeriodSeconds: c.span.Seconds(), ScanIntervalSeconds: c.interval.Seconds(), Wake: c.wake,
-		}
-		if got := adviceFor(report, time.Now().Add(-3*time.Minute)); got != c.want {
-			t.Errorf("got  %s\nwant %s", got, c.want)
+		got := Tune(&event.Report{ScanIntervalSeconds: c.seconds, Wake: c.wake, MissedNotifications: c.missed, FoundByReason: map[string]int64{"scan": 3}})
+		if fmt.Sprint(got.Intervals, got.Waited) != c.table || !strings.HasPrefix(got.Advice, c.advice) {
+			t.Errorf("got %+v, want %+v", got, c)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -40,6 +41,8 @@ type Status struct {
 	IsHotStandby bool             `json:"database_is_hot_standby"`
 	Relays       []ConnectedRelay `json:"relays"`
 	Pauses       []Pause          `json:"pauses"`
+	// Tuning compares the owner's scan interval with others. It is null until the owner has saved a report, a second after its start.
+	Tuning *stats.Tuning `json:"tuning"`
 	// PausedEvents are due, and wait for the end of a pause. BulkEvents are due, and give way to live events.
 	// Each is counted up to maxCountedEvents.
 	PausedEvents int64 `json:"paused_events"`

@@ -148,42 +148,8 @@ func printStatus(w io.Writer, schema string, st *admin.Status) error {
 	}
 
 	printRelays(t, st)
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	for _, r := range st.Relays {
-		if err := printRelayReport(w, &r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// printRelays prints the owner of the outbox, and a line for each connected relay.
-func printRelays(w io.Writer, st *admin.Status) {
-	if st.Owner != nil {
-		fmt.Fprintf(w, "\nrelay %s owns the outbox since %s\n", replaceControls(st.Owner.Name), st.Owner.Since.Format(time.RFC3339))
-	}
-	if text, remedy := st.OwnerProblem(); text != "" {
-		fmt.Fprintf(w, "\n%s: %s\n", replaceControls(text), remedy)
-	}
-	if len(st.Relays) == 0 {
-		fmt.Fprint(w, "\nno relay is connected; to start one: outbox-relay run\n")
-		return
-	}
-	fmt.Fprint(w, "\nrelays connected:\n")
-	for _, r := range st.Relays {
-		since, task := "?", "stands by"
-		if r.ConnectedAt != nil {
-			since = r.ConnectedAt.Format(time.RFC3339)
-		}
-		if r.IsOwner {
-			task = "owner"
-		} else if st.IsHotStandby {
-			task = ""
-		}
-		fmt.Fprintf(w, "%s\tsince %s\t%d sessions\t%s\n", r.Name, since, r.Sessions, task)
-	}
+	printTuning(t, st.Tuning)
+	return t.Flush()
 }
 
 // formatSeconds returns the text that describe returns for this number of seconds, or "none" if seconds is nil.

@@ -42,9 +42,8 @@ type checker struct {
 	maxTransactionAge time.Duration // how long a transaction may be open before the doctor warns about it
 
 	// Results of earlier checks, which later checks use.
-	schemaIsNewer     bool     // whether the schema is newer than this program, so that its functions and indexes can't be checked
-	notificationsWork bool     // whether writers notify relays, and a test notification has arrived
-	scanAdvice        []string // what each relay advises about its scan interval
+	schemaIsNewer     bool // whether the schema is newer than this program, so that its functions and indexes can't be checked
+	notificationsWork bool // whether writers notify relays, and a test notification has arrived
 }
 
 // add appends a finding to c.findings. If level is OK, remedy is ignored.

@@ -190,7 +190,6 @@ func TestDrift(t *testing.T) {
 	env.want(findings, "indexes", setup.Failure, "events_new is invalid")
 	env.want(findings, "indexes", setup.Warning, "mine depends on status, which every claim changes")
 	env.want(findings, "storage parameters", setup.Warning, "fillfactor=80")
-	env.want(findings, "scan interval", setup.Warning, "until notifications work again")
 }
 
 // Each of the three ways in the remedy lets a transaction be prepared.

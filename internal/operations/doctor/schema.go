@@ -39,7 +39,7 @@ func (c *checker) checkSchema(ctx context.Context) {
 		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
 	}
 	c.pendingChecks = append(c.pendingChecks, c.checkExposures, c.checkSchemaCreators, c.checkSetup, c.checkPrivileges, c.checkTable,
-		c.checkEvents, c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents, c.checkScanInterval)
+		c.checkEvents, c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents)
 }
 
 // checkFunctions checks whether the SQL functions are as the migrations created them.

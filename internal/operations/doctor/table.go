@@ -10,7 +10,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
-	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -168,9 +167,6 @@ func (c *checker) checkRelays(ctx context.Context) {
 	var names []string
 	for _, r := range relays {
 		names = append(names, r.Name)
-		if r.Report != nil {
-			c.scanAdvice = append(c.scanAdvice, r.Name+": "+r.Report.Advice)
-		}
 	}
 	if len(names) == 0 {
 		c.add(check, setup.Warning, "none is connected", "start one: outbox-relay run")
@@ -207,26 +203,6 @@ func (c *checker) checkReturnedEvents(ctx context.Context) {
 				"outbox-relay redeliver --status DEAD --outcome returned --reason WHY")
 	default:
 		c.addOK(check, "no event is FAILED or DEAD because no queue was bound; only sending an event shows whether a queue is bound now")
-	}
-}
-
-// checkScanInterval reports what the relays advise about --scan-interval. If there is no advice, it reports how many statements per minute
-// the interval causes.
-func (c *checker) checkScanInterval(context.Context) {
-	const check = "scan interval"
-	if c.notificationsWork && len(c.scanAdvice) > 0 {
-		c.addOK(check, "%s", strings.Join(c.scanAdvice, "; "))
-		return
-	}
-	cost := stats.IdleCost(c.opts.ScanInterval, c.opts.ListenConfig != nil)
-	switch {
-	case c.notificationsWork:
-		c.addOK(check, "%s. Notifications work, so only events whose notification is lost wait for the scan. While "+
-			"outbox_missed_notifications_total stays 0, you can set a longer interval", cost)
-	case c.opts.ListenConfig == nil:
-		c.addOK(check, "%s. Events can be late by this interval, because the relay does not listen (--wake=none)", cost)
-	default:
-		c.add(check, setup.Warning, cost+". Events can be late by this interval until notifications work again", "see above: notify trigger, notifications")
 	}
 }
 
