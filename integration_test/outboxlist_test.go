@@ -121,7 +121,7 @@ func TestCommandsPassLockedOutboxesAndFrozenServers(t *testing.T) {
 	if n := working.Accepted(); n > 5 {
 		t.Errorf("status has opened %d connections, want one for the pattern and at most four for the outboxes", n)
 	}
-	o.wantOutput([]string{"doctor", config}, 1, "t.tenant_0, t.tenant_1, t.tenant_2 and 2 more: "+locked, "t.tenant_z: none is connected")
+	o.wantOutput([]string{"doctor", config}, 1, "t.tenant_0, t.tenant_1, t.tenant_2 and 2 more: "+locked, "t.tenant_z: no relay is connected")
 
 	// A tenant that is dropped while migrate runs must not come back.
 	if _, err := locker.Exec(t.Context(), "drop schema tenant_4 cascade; commit"); err != nil {

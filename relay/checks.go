@@ -124,6 +124,6 @@ func (c *checks) logChange(f *setup.Finding) {
 		c.problems[f.Check] = problem
 	}
 	if (!isKnown || f.StopsAllEvents) && problem.Allow() {
-		c.outbox.log.Warn("the database is not set up as the relay needs it", "check", f.Check, "error", f.Text, "remedy", f.Remedy)
+		c.outbox.log.Warn("the database is not set up as the relay needs it", "check", f.Check, "error", f.Text, "remedy", f.Remedy.String())
 	}
 }

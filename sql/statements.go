@@ -100,9 +100,7 @@ func ForOperators(schema string) (*OperatorStatements, error) {
 type DoctorStatements struct {
 	DoctorServer         string
 	DoctorTable          string
-	DoctorFunctions      string
-	DoctorTrigger        string
-	DoctorIndexes        string
+	DoctorObjects        string
 	DoctorSequence       string
 	AdvanceSequence      string
 	DoctorHolders        string

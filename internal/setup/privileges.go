@@ -55,7 +55,7 @@ func checkGrants(role string, privileges []Privilege) Finding {
 	}
 	if len(missing) > 0 {
 		f.fail(fmt.Sprintf("role %s lacks what a relay needs: %s", role, strings.Join(missing, "; ")),
-			"if it is the role of this outbox's relays, and of no tenant: "+strings.Join(remedy, "; "))
+			Remedy{Text: "if it is the role of this outbox's relays, and of no tenant", Statement: strings.Join(remedy, "; ")})
 		f.StopsAllEvents = stopsAllEvents
 	}
 	return f

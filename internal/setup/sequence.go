@@ -32,6 +32,6 @@ func CheckSequence(ctx context.Context, db sql.Database, schema string) (Finding
 		Check: SequenceCheck, Level: Failure,
 		Text: fmt.Sprintf("the next event gets the number %d, but an existing one has %d: new events may overtake older ones with the same "+
 			"ordering key, and consumers that use is_latest ignore them", p.Next, p.Highest),
-		Remedy: "as the schema's owner: " + strings.ReplaceAll(strings.TrimSpace(statements.AdvanceSequence), "\n", " "),
+		Remedy: Remedy{Text: "as the schema's owner", Statement: strings.ReplaceAll(strings.TrimSpace(statements.AdvanceSequence), "\n", " ")},
 	}, nil
 }

@@ -14,16 +14,6 @@ import (
 )
 
 const (
-	// QueueCheck is the value of Finding.Check for the check of PostgreSQL's notification queue. If this check returns a Failure, relays must
-	// stop listening for notifications.
-	QueueCheck = "notification queue"
-
-	// TriggerCheck is the value of Finding.Check for the check of the trigger that notifies relays.
-	TriggerCheck = "notify trigger"
-
-	// RestoreRemedy is the remedy for a function, trigger or index that is missing or was altered.
-	RestoreRemedy = "create it again as in the migrations, which `outbox-relay migrate --print` prints"
-
 	// If more than this part of PostgreSQL's notification queue is used, Check returns a Warning or a Failure. All databases of a server
 	// share one queue. It fills up only if a session that LISTENs does not read notifications.
 	queueWarningUsage = 0.1
@@ -32,6 +22,9 @@ const (
 	// maxRelayConnections is the maximum number of database connections that one relay opens, including those of its HTTP API.
 	maxRelayConnections = 11
 )
+
+// Restore is the remedy for a function, trigger or index that is missing or was altered.
+var Restore = Remedy{Text: "create it again as in the migrations; to print them", Command: "outbox-relay migrate --print"}
 
 // setupRow describes the set-up of the database for one database role. It is a row that the statement DatabaseStatements.Setup returns.
 type setupRow struct {
@@ -105,13 +98,13 @@ func (s *setupRow) checkTable(schema string) Finding {
 	switch {
 	case !s.TableExists:
 		f.fail("there is no table "+qualified(schema, "events"),
-			"if it was renamed, rename it back; if it was dropped, restore it from a backup, or move to another schema (docs/setup.md)")
+			Remedy{Text: "if it was renamed, rename it back; if it was dropped, restore it from a backup, or move to another schema (docs/setup.md)"})
 	case s.Partitioned:
 		f.fail("its events are in partitions, which relays can't use, because they find events by their physical position in one table",
-			"move the events to an ordinary table (docs/migrating.md); relays delete old events by themselves (--retention)")
+			Remedy{Text: "move the events to an ordinary table (docs/migrating.md); relays delete old events by themselves (--retention)"})
 	case s.ReadOnly:
-		f.fail("the database is read-only", "if it is a standby, set --database-url to the primary (several hosts and "+
-			"target_session_attrs=read-write); else find out who set default_transaction_read_only: some platforms do when a disk is full")
+		f.fail("the database is read-only", Remedy{Text: "if it is a standby, set --database-url to the primary (several hosts and " +
+			"target_session_attrs=read-write); else find out who set default_transaction_read_only: some platforms do when a disk is full"})
 		f.IsOutage = true
 	}
 	return f
@@ -123,10 +116,11 @@ func (s *setupRow) checkSequence(schema string) Finding {
 	f := Finding{Check: "sequence", Level: OK, Text: "numbers events in the order of their inserts"}
 	if s.SequenceCache != nil && *s.SequenceCache > 1 {
 		f.warn(fmt.Sprintf("each session takes %d numbers at a time: events with an old number wait for the scan", *s.SequenceCache),
-			"alter sequence "+qualified(schema, "events_sequence_seq")+" cache 1; open sessions first use the numbers that they have")
+			Remedy{Text: "for new sessions", Statement: "alter sequence " + qualified(schema, "events_sequence_seq") + " cache 1"})
 	} else if !s.GetsXIDFirst {
-		f.warn("the default of the column redeliveries was changed: events of transactions that overlap may wait for the scan",
-			"alter table "+qualified(schema, "events")+" alter redeliveries set default (case when pg_current_xact_id() is not null then 0 end)")
+		f.warn("the default of the column redeliveries was changed: events of transactions that overlap may wait for the scan", Remedy{
+			Statement: "alter table " + qualified(schema, "events") + " alter redeliveries set default (case when pg_current_xact_id() is not null then 0 end)",
+		})
 	}
 	return f
 }
@@ -134,21 +128,22 @@ func (s *setupRow) checkSequence(schema string) Finding {
 // checkTrigger checks the trigger that notifies relays of new events.
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	const name = "events_notify"
-	f := Finding{Check: TriggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
+	f := Finding{Check: "notify trigger", Level: OK, Text: "trigger " + name + " exists and is enabled"}
 	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "notify_relays()"} // of s.TriggerDefinition
 	switch {
 	case s.TriggerDefinition == "":
-		f.Text, f.Remedy = "trigger "+name+" is missing", RestoreRemedy
+		f.Text, f.Remedy = "trigger "+name+" is missing", Restore
 	case !s.TriggerEnabled:
-		f.Text, f.Remedy = "trigger "+name+" is disabled", fmt.Sprintf("unless services use two-phase commit: alter table %s enable trigger %s",
-			qualified(schema, "events"), name)
+		f.Text, f.Remedy = "trigger "+name+" is disabled", Remedy{
+			Text: "unless services use two-phase commit", Statement: "alter table " + qualified(schema, "events") + " enable trigger " + name,
+		}
 	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(s.TriggerDefinition, part) }):
-		f.Text, f.Remedy = "trigger "+name+" was altered: "+s.TriggerDefinition, RestoreRemedy
+		f.Text, f.Remedy = "trigger "+name+" was altered: "+s.TriggerDefinition, Restore
 	case !s.HasCounter:
-		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", RestoreRemedy
+		f.Text, f.Remedy = "sequence "+qualified(schema, "commits")+" is missing", Restore
 	case s.TriggerOffFor != nil && relaysListen:
 		f.warn(*s.TriggerOffFor+": events that are inserted with this setting wait for the scan",
-			"unless it is on purpose, as for two-phase commit or replication, reset it: alter role ... reset SETTING, or alter database")
+			Remedy{Text: "unless it is on purpose, as for two-phase commit or replication, reset it with ALTER ROLE or ALTER DATABASE"})
 		return f
 	default:
 		return f
@@ -156,14 +151,14 @@ func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	if relaysListen {
 		f.Level = Failure
 	} else {
-		f.Remedy = "" // if relays do not listen, they do not need the trigger
+		f.Remedy = Remedy{} // if relays do not listen, they do not need the trigger
 	}
 	return f
 }
 
 // checkNotificationQueue checks whether PostgreSQL's notification queue fills up.
 func (s *setupRow) checkNotificationQueue() Finding {
-	f := Finding{Check: QueueCheck, Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.QueueUsage)}
+	f := Finding{Check: "notification queue", Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.QueueUsage)}
 	if s.QueueUsage < queueWarningUsage {
 		return f
 	}
@@ -172,7 +167,8 @@ func (s *setupRow) checkNotificationQueue() Finding {
 		session = "the oldest transaction is that of " + *s.QueueBlocker
 	}
 	f.warn(f.Text+", because a session that LISTENs has a transaction open; "+session,
-		"have its client end the transaction, or roll it back with: select pg_terminate_backend(PID). When the queue is full, all commits that NOTIFY fail; relays stop using notifications at 25 %")
+		Remedy{Text: "have its client end the transaction, or end the session with pg_terminate_backend. When the queue is full, all commits that " +
+			"NOTIFY fail; relays stop using notifications at 25 %"})
 	if s.QueueUsage >= queueFailureUsage {
 		f.Level = Failure
 	}
@@ -194,9 +190,11 @@ func (s *setupRow) checkRowSecurity() Finding {
 }
 
 // policyRemedy says how to make all rows of the table visible to the role, and to no other.
-func (s *setupRow) policyRemedy(table string) string {
-	return fmt.Sprintf("if the role is a relay's or an operator's, and no tenant's: create policy %s on %s to %[1]s using (true); "+
-		"restrictive policies must not apply to it", quoteIdentifier(s.Role), table)
+func (s *setupRow) policyRemedy(table string) Remedy {
+	return Remedy{
+		Text:      "if the role is a relay's or an operator's, and no tenant's, and no restrictive policy applies to it",
+		Statement: fmt.Sprintf("create policy %s on %s to %[1]s using (true)", quoteIdentifier(s.Role), table),
+	}
 }
 
 // checkConnectionLimit checks whether the role and the database allow as many connections as a relay opens.
@@ -204,7 +202,7 @@ func (s *setupRow) checkConnectionLimit() Finding {
 	f := Finding{Check: "connection limit", Level: OK, Text: "is high enough for a relay", MattersOnlyToRelays: true}
 	if s.ConnectionLimit != nil && *s.ConnectionLimit < maxRelayConnections {
 		f.warn(fmt.Sprintf("role %s may have %d connections here, but each relay opens up to %d", s.Role, *s.ConnectionLimit, maxRelayConnections),
-			fmt.Sprintf("alter role %s connection limit -1, or the database's", quoteIdentifier(s.Role)))
+			Remedy{Text: "raise the limit of the database, or that of the role", Statement: "alter role " + quoteIdentifier(s.Role) + " connection limit -1"})
 	}
 	return f
 }

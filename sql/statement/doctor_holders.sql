@@ -1,6 +1,6 @@
 -- Finds everything that keeps vacuum from removing dead rows: open and prepared transactions, replication slots, and standbys. The oldest
 -- is first. There is one row for each (doctor.vacuumBlocker).
-select 'session' as kind, pid::text as name, coalesce(usename::text, '?') as role_or_state,
+select 'pid' as kind, pid::text as name, coalesce(usename::text, '?') as role_or_state,
        greatest(age(backend_xid), age(backend_xmin)) as later_transactions,
        extract(epoch from clock_timestamp() - xact_start)::float8 as age_seconds,
        coalesce(state, '?') || ': ' || left(regexp_replace(coalesce(query, '?'), '\s+', ' ', 'g'), 120) as activity

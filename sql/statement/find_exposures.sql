@@ -24,7 +24,7 @@ with schema as materialized (
   cross join lateral (select relacl union all select attacl from pg_attribute where attrelid = t.oid and attacl is not null) acls (acl)
   cross join aclexplode(acl) where privilege_type in ('TRIGGER', 'REFERENCES')
   union
-  select role, 'owns objects in schema ' || name || ', such as ' || min(pg_describe_object(d.classid, d.objid, 0)),
+  select role, 'owns objects in schema ' || name || ', such as ' || coalesce(min(pg_describe_object(d.classid, d.objid, 0)), '?'),
          'move the objects of $role to another schema, or give the outbox a schema of its own'
   from schema s join pg_depend d on refclassid = 'pg_namespace'::regclass and refobjid = s.oid join owners using (classid, objid)
   group by role, name

@@ -7,7 +7,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stats"
 )
 
@@ -38,17 +37,4 @@ func (s *Status) readOwner(ctx context.Context, o *Outbox) error {
 		}
 	}
 	return nil
-}
-
-// OwnerProblem says what is wrong, and what to do, if the owner's heartbeat is overdue, or if none of the connected relays owns the outbox.
-// Otherwise, both texts are empty.
-func (s *Status) OwnerProblem() (text, remedy string) {
-	switch {
-	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
-		return fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
-			"it has died or hangs, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"
-	case s.Owner == nil && !s.IsHotStandby && len(s.Relays) > 0:
-		return "no relay owns the outbox", "see the logs of the relays; a relay takes the outbox only if it can use RabbitMQ"
-	}
-	return "", ""
 }

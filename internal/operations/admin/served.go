@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -28,7 +27,7 @@ type ServedOutbox struct {
 // Several goroutines may use it.
 type Directory struct {
 	List    func() []ServedOutbox // returns the current outboxes, without asking a server
-	Timeout time.Duration         // for summarizing all outboxes; one outbox gets a third of it
+	Timeout time.Duration         // for reading all outboxes; one outbox gets a third of it
 
 	reads singleflight.Group
 }
@@ -43,89 +42,55 @@ func (d *Directory) Find(name string) (ServedOutbox, bool) {
 	return ServedOutbox{}, false
 }
 
-// Summarize returns a summary of each outbox, the worst first. Concurrent calls share one result, so that together they use only one
-// connection to each database. Callers must not change the result.
-func (d *Directory) Summarize(ctx context.Context) []Summary {
+// Reading is the result of reading one of the outboxes of a Directory.
+type Reading struct {
+	ServedOutbox
+	Status *Status // only the counts and the pauses; nil if Err is set, or if the relay has a DatabaseProblem
+	Err    error
+}
+
+// Read counts the events of each outbox, which is much cheaper than ReadStatus. Concurrent calls share one result, so that together they use
+// only one connection to each database. Callers must not change the result.
+func (d *Directory) Read(ctx context.Context) []Reading {
 	result, _, _ := d.reads.Do("", func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.Timeout)
 		defer cancel()
 		outboxes := d.List()
-		summaries := make([]Summary, len(outboxes))
-		toRead := map[*pgxpool.Pool][]*Summary{}
+		readings := make([]Reading, len(outboxes))
+		byDatabase := map[*pgxpool.Pool][]*Reading{}
 		for i, o := range outboxes {
-			summaries[i] = o.summarizeOutages()
-			if o.DB != nil && o.DatabaseProblem == "" {
-				toRead[o.DB] = append(toRead[o.DB], &summaries[i])
+			if readings[i].ServedOutbox = o; o.DB != nil && o.DatabaseProblem == "" {
+				byDatabase[o.DB] = append(byDatabase[o.DB], &readings[i])
 			}
 		}
 		var readers sync.WaitGroup
-		for db, ofDatabase := range toRead {
-			readers.Go(func() { d.readDatabase(ctx, db, ofDatabase) })
+		for _, ofDatabase := range byDatabase {
+			readers.Go(func() {
+				for _, r := range ofDatabase {
+					r.Status, r.Err = r.readCounts(ctx, d.Timeout/3)
+				}
+			})
 		}
 		readers.Wait()
-		slices.SortFunc(summaries, CompareWorstFirst)
-		return summaries, nil
+		return readings, nil
 	})
-	return result.([]Summary)
+	return result.([]Reading)
 }
 
-// summarizeOutages returns a summary with the problems that the relay knows.
-func (o *ServedOutbox) summarizeOutages() Summary {
-	s := NewSummary(o.Name, o.Schema)
-	switch {
-	case o.DatabaseProblem != "":
-		s.AddProblem(Failing, "PostgreSQL: "+o.DatabaseProblem)
-	case o.BrokerProblem != "":
-		s.AddProblem(Failing, "RabbitMQ: "+o.BrokerProblem)
-	case o.ListenerProblem != "":
-		s.AddProblem(Warning, "listener "+o.ListenerProblem)
+func (s *ServedOutbox) readCounts(ctx context.Context, timeout time.Duration) (*Status, error) {
+	if ctx.Err() != nil {
+		return nil, errors.New("not read, because the other outboxes of its database took too long")
 	}
-	return s
-}
-
-// readDatabase adds the counts to the summaries of one database.
-func (d *Directory) readDatabase(ctx context.Context, db sql.Database, summaries []*Summary) {
-	var databaseErr error // set if the whole database fails; the remaining outboxes are then skipped
-	read := func(s *Summary) error {
-		if databaseErr != nil {
-			return databaseErr
-		}
-		ctx, cancel := context.WithTimeout(ctx, d.Timeout/3)
-		defer cancel()
-		err := CheckNotLocked(ctx, db, s.Schema)
-		if err == nil {
-			return s.read(ctx, db)
-		}
-		if _, isLocked := errors.AsType[*LockError](err); !isLocked {
-			databaseErr = err
-		}
-		return err
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	o, err := New(s.DB, s.Schema)
+	if err == nil {
+		err = CheckNotLocked(ctx, s.DB, s.Schema)
 	}
-	for _, s := range summaries {
-		switch err := read(s); {
-		case err == nil:
-		case ctx.Err() != nil:
-			s.AddProblem(Warning, "not read, because the other outboxes of its database took too long")
-		case errors.Is(err, context.DeadlineExceeded):
-			s.AddProblem(Failing, "PostgreSQL did not answer in time")
-		default:
-			s.AddProblem(Failing, err.Error())
-		}
-	}
-}
-
-// read reads the parts of the status that a summary needs, which is much cheaper than ReadStatus.
-func (s *Summary) read(ctx context.Context, db sql.Database) error {
-	o, err := New(db, s.Schema)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	status, err := o.readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
-	if err != nil {
-		return err
-	}
-	s.SetCounts(status)
-	return nil
+	return o.readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
 }
 
 // LockError means that a table of an outbox can't be used, because another transaction has locked it or waits to do so.

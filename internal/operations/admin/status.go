@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,7 +18,7 @@ import (
 type Status struct {
 	SchemaVersion int32 `json:"schema_version"`
 	// Events is the number of events in each status. It has a key for every status that this build knows, even if the number is 0. If
-	// very many events are not PUBLISHED, the numbers are estimates (IsEstimated).
+	// very many events are not PUBLISHED, the numbers are estimates (StatusCounts).
 	Events map[event.Status]int64 `json:"events"`
 	// PublishedIsEstimated reports whether the number of PUBLISHED events is only PostgreSQL's estimate, because the table is too large to
 	// count them.
@@ -66,18 +67,54 @@ type ConnectedRelay struct {
 // millions, and then counting them all would take seconds.
 const maxCountedEvents = 500_000
 
-// IsEstimated reports whether the number of events in a status is an estimate.
-func (s *Status) IsEstimated(status event.Status) bool {
-	if status == event.Published {
-		return s.PublishedIsEstimated
-	}
-	var unpublished int64
-	for other, count := range s.Events {
-		if other != event.Published {
-			unpublished += count
+// StatusCount is the number of events with a status.
+type StatusCount struct {
+	Status      event.Status
+	Count       int64
+	IsEstimated bool
+	Meaning     string // explains the status
+}
+
+var meanings = map[event.Status]string{
+	event.Pending:    "waiting to be published",
+	event.Publishing: "claimed by a relay",
+	event.Published:  "confirmed by RabbitMQ",
+	event.Failed:     "the relay will try again",
+	event.Dead:       "will not be tried again until an operator redelivers it",
+	event.Discarded:  "will not be sent: discarded or cancelled",
+}
+
+// StatusCounts returns the elements of s.Events in the order of an event's life.
+func (s *Status) StatusCounts() (counts []StatusCount) {
+	unpublished, statuses := -s.Events[event.Published], slices.Clone(event.Statuses)
+	for status, count := range s.Events {
+		if unpublished += count; meanings[status] == "" {
+			statuses = append(statuses, status)
 		}
 	}
-	return unpublished >= maxCountedEvents
+	for _, status := range statuses {
+		isEstimated := unpublished >= maxCountedEvents
+		if status == event.Published {
+			isEstimated = s.PublishedIsEstimated
+		}
+		counts = append(counts, StatusCount{status, s.Events[status], isEstimated, cmp.Or(meanings[status], "known only to a newer version")})
+	}
+	return counts
+}
+
+// DescribeNextDue says when the next retry or scheduled event is due, such as "in 12s".
+func (s *Status) DescribeNextDue() string {
+	if s.NextDueSeconds == nil {
+		return "none"
+	}
+	switch due := event.ToDuration(*s.NextDueSeconds); {
+	case due > 0:
+		return "in " + FormatDuration(due)
+	case due > -event.LateThreshold: // the relay is about to claim it
+		return "now"
+	default:
+		return "was due " + FormatDuration(-due) + " ago, and is late"
+	}
 }
 
 // countLimits are the parameters of sql/statement/status.sql.
@@ -148,14 +185,4 @@ func ConnectedRelays(ctx context.Context, db sql.Database, schema string) ([]Con
 		return nil, fmt.Errorf("looking for connected relays: %w", err)
 	}
 	return relays, nil
-}
-
-// Roles returns the distinct database roles of relays.
-func Roles(relays []ConnectedRelay) (roles []string) {
-	for _, r := range relays {
-		if !slices.Contains(roles, r.Role) {
-			roles = append(roles, r.Role)
-		}
-	}
-	return roles
 }

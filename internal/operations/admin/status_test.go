@@ -2,7 +2,6 @@ package admin
 
 import (
 	"maps"
-	"strings"
 	"testing"
 	"time"
 
@@ -177,29 +176,24 @@ func TestEventsOfAPausedOutboxAreNotLate(t *testing.T) {
 func TestStatusNamesTheOwner(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	check := func(wantProblem string) *Status {
-		t.Helper()
-		s := b.status()
-		if text, _ := s.OwnerProblem(); !strings.HasPrefix(text, wantProblem) || wantProblem == "" && text != "" {
-			t.Errorf("problem %q, want %q", text, wantProblem)
-		}
-		return s
-	}
-	check("") // no relay is connected
 	for _, name := range []string{"host/1", "host/2"} {
 		if _, err := b.connect().Exec(t.Context(), "select set_config('application_name', $1, false)", sql.ApplicationName(b.schema, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	check("no relay owns the outbox")
+	if s := b.status(); s.Owner != nil || len(s.Relays) != 2 {
+		t.Errorf("%+v, %+v", s.Owner, s.Relays)
+	}
 	const promise = "select setval('heartbeat', (extract(epoch from now() + $1::text::interval) * 1000)::bigint)"
 	b.exec("insert into owner (term, instance, since) values (7, 'host/2', now() - interval '1 day')")
 	b.exec(promise, "1 hour")
-	if s := check(""); s.Owner.Name != "host/2" || time.Since(s.Owner.Since) < 23*time.Hour || s.Relays[0].IsOwner || !s.Relays[1].IsOwner {
+	if s := b.status(); s.Owner.Name != "host/2" || s.Owner.OverdueSeconds > 0 || time.Since(s.Owner.Since) < 23*time.Hour || s.Relays[0].IsOwner || !s.Relays[1].IsOwner {
 		t.Errorf("%+v, %+v", s.Owner, s.Relays)
 	}
 	b.exec(promise, "-2 hours")
-	check("the heartbeat of the owner host/2 is overdue by 2h")
+	if s := b.status(); s.Owner.OverdueSeconds < 2*3600 {
+		t.Errorf("%+v", s.Owner)
+	}
 }
 
 // A hot standby can't read the table owner, because it is unlogged.

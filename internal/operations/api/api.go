@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -147,7 +148,7 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 }
 
 func (s *server) status(r *http.Request) (any, error) {
-	return admin.ReadStatus(r.Context(), s.opts.DB, s.opts.Schema)
+	return doctor.ReadStatus(r.Context(), s.opts.DB, s.opts.Schema, s.name)
 }
 
 func (s *server) show(r *http.Request) (any, error) {

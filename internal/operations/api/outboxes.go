@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 )
 
 // serve passes a request to the endpoints of the outbox that its parameter "outbox" names.
@@ -16,7 +17,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.opts.Outboxes != nil && !q.Has("outbox") && r.Method == http.MethodGet && r.URL.Path == "/api/status" {
-		writeJSON(w, http.StatusOK, map[string]any{"outboxes": s.opts.Outboxes.Summarize(r.Context())})
+		writeJSON(w, http.StatusOK, map[string]any{"outboxes": doctor.Summarize(s.opts.Outboxes.Read(r.Context()))})
 		return
 	}
 	chosen, err := s.chooseOutbox(q["outbox"])

@@ -30,7 +30,7 @@ func TestManyOutboxes(t *testing.T) {
 	if !strings.Contains(s.log.String(), "outbox=a ") {
 		t.Errorf("the log does not name the outbox: %s", s.log.String())
 	}
-	s.want(200, "GET", "/api/status", "", `"state":"dead"},{"counts":{"dead":0,`)
+	s.want(200, "GET", "/api/status", "", `"state":"failure"},{"counts":{"dead":0,`)
 	s.want(200, "GET", "/api/status?outbox=b", "", `"DEAD":1`)
 	s.want(200, "GET", "/api/events?outbox=b&status=DEAD", "", id)
 	s.want(200, "GET", "/api/events/"+id+"?outbox=b", "", "outbox-relay redeliver --outbox b ")

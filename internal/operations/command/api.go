@@ -14,7 +14,9 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -113,12 +115,6 @@ func closePools(pools []*pgxpool.Pool) {
 
 // listOutboxes returns the relay's current outboxes. pools is the result of newOperatorPools.
 func (m *monitor) listOutboxes(pools []*pgxpool.Pool) (outboxes []admin.ServedOutbox) {
-	toProblem := func(health string) string {
-		if health == "ok" || health == "off" {
-			return ""
-		}
-		return health
-	}
 	for _, o := range m.relay.Outboxes() {
 		var db *pgxpool.Pool
 		if o.IsChecked {
@@ -134,24 +130,20 @@ func (m *monitor) listOutboxes(pools []*pgxpool.Pool) (outboxes []admin.ServedOu
 
 // findOutages describes each connection of the relay that does not work, for the operations page. The endpoint /readyz reports the same.
 // outbox is the name of one of many outboxes, or empty.
-func (m *monitor) findOutages(outbox string) (problems []web.Problem) {
+func (m *monitor) findOutages(outbox string) []setup.Finding {
 	r := m.relay.Health()
 	for _, o := range m.relay.Outboxes() {
 		if o.Name == outbox {
 			r = o.Health
 		}
 	}
-	if r.Database != "ok" {
-		problems = append(problems, web.Problem{Text: "The relay can't use PostgreSQL, so no events are sent", Remedy: r.Database, IsSevere: true})
+	return doctor.JudgeConnections(toProblem(r.Database), toProblem(r.Broker), toProblem(r.Listener))
+}
+
+// toProblem returns the state of a connection as relay.Health has it, or "" if that is no problem.
+func toProblem(health string) string {
+	if health == "ok" || health == "off" {
+		return ""
 	}
-	if r.Broker != "ok" {
-		problems = append(problems, web.Problem{
-			Text:   "RabbitMQ takes no events",
-			Remedy: r.Broker + ". Events wait in the table, and are sent when RabbitMQ is back.", IsSevere: true, IsBrokerOutage: true,
-		})
-	}
-	if r.Listener != "ok" && r.Listener != "off" {
-		problems = append(problems, web.Problem{Text: "The relay gets no notifications", Remedy: "Listener " + r.Listener + "."})
-	}
-	return problems
+	return health
 }

@@ -1,22 +1,26 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
 	"slices"
-	"text/tabwriter"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/publisher"
-	"github.com/outbox-relay/outbox-relay/sql"
 )
+
+// maxBrokerChecks is the number of brokers, vhosts or exchanges that are checked at a time.
+const maxBrokerChecks = 16
 
 // DoctorCommand checks PostgreSQL and RabbitMQ for problems that stop or delay events. It takes the same settings as the relay.
 type DoctorCommand struct {
@@ -28,81 +32,100 @@ type DoctorCommand struct {
 // Run prints the result of each check, or with --output json one document, {"findings": [...], "failures": N}. It returns an error if a
 // check failed.
 func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
-	examine, printText := c.examineOne, printFindings
-	if c.IsMany {
-		examine, printText = c.examineAll, printCondensedFindings
-	}
-	findings, err := examine(ctx)
-	if err != nil {
+	var brokerCheck sync.WaitGroup
+	var ofBrokers []setup.Finding
+	brokerCheck.Go(func() { ofBrokers = c.examineBrokers(ctx) })
+	findings, err := c.examineOutboxes(ctx)
+	if brokerCheck.Wait(); err != nil {
 		return err
 	}
-	count := map[setup.Level]int{}
+	findings = append(findings, ofBrokers...)
+	failures := 0
 	for _, f := range findings {
-		count[f.Level]++
+		if f.Level == setup.Failure {
+			failures++
+		}
 	}
-	if c.isJSON() {
-		err = json.NewEncoder(env.Stdout).Encode(struct {
-			Findings []setup.Finding `json:"findings"`
-			Failures int             `json:"failures"`
-		}{findings, count[setup.Failure]})
-	} else {
-		err = printText(env.Stdout, findings)
+	switch {
+	case c.isJSON():
+		err = json.NewEncoder(env.Stdout).Encode(map[string]any{"findings": findings, "failures": failures})
+	case c.IsMany:
+		err = printFindings(env.Stdout, condense(findings))
+	default:
+		err = printFindings(env.Stdout, findings)
 	}
-	if err == nil && count[setup.Failure] > 0 {
-		return fmt.Errorf("%d of %d checks failed", count[setup.Failure], len(findings))
+	if err == nil && failures > 0 {
+		return fmt.Errorf("%d of %d checks failed", failures, len(findings))
 	}
 	return err
 }
 
-// examineOne returns the findings of the only outbox, or of the chosen one.
-func (c *DoctorCommand) examineOne(ctx context.Context) ([]setup.Finding, error) {
-	o, err := c.options(&c.ChosenEntries[0], c.ChosenSchema)
+// examineOutboxes returns the findings about PostgreSQL. Notifications are tested once for each database.
+func (c *DoctorCommand) examineOutboxes(ctx context.Context) (findings []setup.Finding, err error) {
+	listenConfigs := map[string]*pgx.ConnConfig{} // by the name of the entry; empty with --wake=none
+	notifications := map[config.Source]*doctor.NotificationTest{}
+	for _, e := range c.ChosenEntries {
+		notifications[e.Database] = new(doctor.NotificationTest)
+		if c.Wake == "notify" {
+			source := cmp.Or(e.ListenSource(&c.Relay), e.Database)
+			if listenConfigs[e.Name], err = singleConnConfig(source.PoolConfig()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	outboxes, err := c.findOutboxes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	findings, err := doctor.Examine(ctx, o)
-	return nameFindings(findings, orEmpty(c.Outbox)), err
-}
-
-// options returns the options for checking the outbox of an entry in a schema.
-func (c *DoctorCommand) options(e *config.Entry, schema string) (o doctor.Options, err error) {
-	b := c.ConfigOf(e)
-	o = doctor.Options{
-		Schema: schema, IsMatch: sql.IsPattern(e.Schema), ScanInterval: b.ScanInterval,
-		Broker: publisher.Options{
-			URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
-			Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey,
-			ConfirmTimeout: c.ConfirmTimeout, Instance: "outbox-relay doctor " + connection.InstanceName(false),
-			Logger: slog.New(slog.DiscardHandler),
-		},
+	results := forEach(ctx, outboxes, func(ctx context.Context, conn *pgx.Conn, o *outbox) ([]setup.Finding, error) {
+		opts := doctor.Options{ListenConfig: listenConfigs[o.entry.Name], Schema: o.schema, IsMatch: o.isMatch()}
+		return doctor.Examine(ctx, conn, opts, notifications[o.entry.Database])
+	})
+	for i, o := range outboxes {
+		if o.err != nil {
+			results[i] = []setup.Finding{doctor.FromError(doctor.DatabaseCheck, o.err)}
+		}
+		findings = append(findings, doctor.ForOutbox(o.name, results[i])...)
 	}
-	if o.DatabaseConfig, err = singleConnConfig(e.Database.PoolConfig()); err != nil || c.Wake != "notify" {
-		return o, err
-	}
-	o.ListenConfig = o.DatabaseConfig
-	if listen := e.ListenSource(&c.Relay); listen != (config.Source{}) {
-		o.ListenConfig, err = singleConnConfig(listen.PoolConfig())
-	}
-	return o, err
-}
-
-// nameFindings returns a copy of findings with the name of their outbox, also in the commands that they suggest. name may be empty.
-func nameFindings(findings []setup.Finding, name string) []setup.Finding {
-	named := slices.Clone(findings)
-	for i := range named {
-		f := &named[i]
-		f.Outbox, f.Text, f.Remedy = name, admin.AddOutboxFlag(f.Text, name), admin.AddOutboxFlag(f.Remedy, name)
-	}
-	return named
-}
-
-func printFindings(w io.Writer, findings []setup.Finding) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, f := range findings {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Level, f.Check, replaceControls(f.Text))
-		if f.Remedy != "" {
-			fmt.Fprintf(t, "\t\t-> %s\n", f.Remedy)
+	for _, e := range c.ChosenEntries {
+		if !slices.ContainsFunc(outboxes, func(o *outbox) bool { return o.entry.Name == e.Name }) {
+			findings = append(findings, setup.Finding{Outbox: e.OutboxName(e.Schema), Check: "schema", Level: setup.Warning, Text: noOutboxText})
 		}
 	}
-	return t.Flush()
+	return findings, nil
+}
+
+// examineBrokers returns the findings about RabbitMQ for each entry. Each exchange is checked once.
+func (c *DoctorCommand) examineBrokers(ctx context.Context) []setup.Finding {
+	type destination struct {
+		broker   config.Source
+		exchange string
+	}
+	examine := map[destination]func() []setup.Finding{}
+	findings := make([][]setup.Finding, len(c.ChosenEntries))
+	var checks errgroup.Group
+	checks.SetLimit(maxBrokerChecks)
+	for i, e := range c.ChosenEntries {
+		b := c.ConfigOf(&e)
+		d := destination{e.AMQP, b.Exchange}
+		if examine[d] == nil {
+			examine[d] = sync.OnceValue(func() []setup.Finding {
+				return doctor.ExamineBroker(ctx, publisher.Options{
+					URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
+					Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey, ConfirmTimeout: c.ConfirmTimeout,
+					Instance: "outbox-relay doctor " + connection.InstanceName(false), Logger: slog.New(slog.DiscardHandler),
+				})
+			})
+		}
+		shared, name := examine[d], orEmpty(c.Outbox)
+		if c.IsMany {
+			name = e.OutboxName(e.Schema)
+		}
+		checks.Go(func() error {
+			findings[i] = doctor.ForOutbox(name, slices.Clone(shared()))
+			return nil
+		})
+	}
+	_ = checks.Wait() // errors are findings
+	return slices.Concat(findings...)
 }

@@ -19,14 +19,9 @@ func printRelays(w io.Writer, st *admin.Status) {
 	if st.Owner != nil {
 		fmt.Fprintf(w, "\nrelay %s owns the outbox since %s\n", replaceControls(st.Owner.Name), st.Owner.Since.Format(time.RFC3339))
 	}
-	if text, remedy := st.OwnerProblem(); text != "" {
-		fmt.Fprintf(w, "\n%s: %s\n", replaceControls(text), remedy)
+	if len(st.Relays) > 0 {
+		fmt.Fprint(w, "\nrelays connected:\n")
 	}
-	if len(st.Relays) == 0 {
-		fmt.Fprint(w, "\nno relay is connected; to start one: outbox-relay run\n")
-		return
-	}
-	fmt.Fprint(w, "\nrelays connected:\n")
 	for _, r := range st.Relays {
 		since, task := "?", "stands by"
 		if r.ConnectedAt != nil {
@@ -57,7 +52,7 @@ func describeReport(relay *admin.ConnectedRelay) string {
 	} else if r.ListenerConnected {
 		listener = "connected"
 	}
-	return fmt.Sprintf("reported %s ago: listener %s; in %s published %s", formatSeconds(relay.ReportAgeSeconds, admin.FormatDuration), listener,
+	return fmt.Sprintf("reported %s ago: listener %s; in %s published %s", formatSeconds(relay.ReportAgeSeconds), listener,
 		admin.FormatDuration(event.ToDuration(r.PeriodSeconds)), cmp.Or(strings.Join(found, ", "), "none"))
 }
 

@@ -1,14 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -20,142 +18,133 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
-// StatusCommand prints the number of events in each status, the owner of the outbox, and the connected relays.
+// StatusCommand prints the problems of an outbox, the number of events in each status, and the relays.
 type StatusCommand struct {
 	Output
 	OutboxFlags
 }
 
-// statuses explains each status, in the order of an event's life.
-var statuses = []struct {
-	status  event.Status
-	meaning string
-}{
-	{event.Pending, "waiting to be published: outbox-relay list --status PENDING"},
-	{event.Publishing, "claimed by a relay"},
-	{event.Published, "confirmed by RabbitMQ"},
-	{event.Failed, "the relay will try again: outbox-relay list --status FAILED"},
-	{event.Dead, "will not be tried again until an operator redelivers it: outbox-relay list --status DEAD"},
-	{event.Discarded, "will not be sent: discarded or cancelled"},
+const (
+	// statusTimeout is the timeout for reading the status of an outbox.
+	statusTimeout = 15 * time.Second
+	// maxStatusRows is the maximum number of outboxes in the printed table.
+	maxStatusRows = 25
+)
+
+// outboxStatus is the status of one outbox in a list.
+type outboxStatus struct {
+	doctor.Summary
+	Status *doctor.Status `json:"status"` // null if the outbox can't be read
 }
 
-// Run reads the status and prints it.
+// Run prints all about a single outbox, or a line for each of many, the worst first. It returns an error if an outbox can't be read.
 func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
-	if c.IsMany {
-		return c.runAll(ctx, env)
-	}
-	st, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*fullStatus, error) {
-		if err := o.checkMatch(ctx, conn); err != nil {
-			return nil, err
-		}
-		return readFullStatus(ctx, conn, o.schema, o.name)
-	})
+	outboxes, err := c.findOutboxes(ctx)
 	if err != nil {
 		return err
 	}
+	results := forEach(ctx, outboxes, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*doctor.Status, error) {
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		if _, err := o.open(ctx, conn); err != nil {
+			return nil, err
+		}
+		return doctor.ReadStatus(ctx, conn, o.schema, o.name)
+	})
+	switch {
+	case c.IsMany:
+		return c.printList(env.Stdout, outboxes, results)
+	case outboxes[0].err != nil:
+		return outboxes[0].err
+	case c.isJSON():
+		return json.NewEncoder(env.Stdout).Encode(results[0])
+	}
+	return printStatus(env.Stdout, outboxes[0], results[0])
+}
+
+func (c *StatusCommand) printList(w io.Writer, found []*outbox, results []*doctor.Status) (err error) {
+	outboxes, unread := []outboxStatus{}, 0
+	for i, o := range found {
+		status := results[i]
+		if o.err != nil {
+			unread++
+			status = &doctor.Status{Problems: []setup.Finding{{Level: setup.Failure, Text: o.err.Error()}}}
+		}
+		outboxes = append(outboxes, outboxStatus{doctor.NewSummary(o.name, o.schema, status.Status, status.Problems), results[i]})
+	}
+	slices.SortFunc(outboxes, func(a, b outboxStatus) int { return doctor.CompareWorstFirst(a.Summary, b.Summary) })
 	if c.isJSON() {
-		return json.NewEncoder(env.Stdout).Encode(st)
+		err = json.NewEncoder(w).Encode(map[string]any{"outboxes": outboxes})
+	} else {
+		err = printOutboxes(w, outboxes)
 	}
-	var text strings.Builder
-	if err := errors.Join(printStatus(&text, c.ChosenSchema, st.Status), printProblems(&text, st.Problems)); err != nil {
-		return err
+	if err == nil && unread > 0 {
+		return fmt.Errorf("%d of %s can't be read", unread, formatOutboxCount(len(outboxes)))
 	}
-	_, err = io.WriteString(env.Stdout, admin.AddOutboxFlag(text.String(), orEmpty(c.Outbox)))
 	return err
 }
 
-// fullStatus is the status of an outbox with the problems of its database.
-type fullStatus struct {
-	*admin.Status
-	Problems []setup.Finding `json:"problems"`
+func printOutboxes(w io.Writer, outboxes []outboxStatus) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	if len(outboxes) == 0 {
+		fmt.Fprintln(t, noOutboxText)
+		return t.Flush()
+	}
+	withProblems := len(slices.DeleteFunc(slices.Clone(outboxes), func(o outboxStatus) bool { return o.State == setup.OK }))
+	fmt.Fprintf(t, "%s, %d with problems\n\n", formatOutboxCount(len(outboxes)), withProblems)
+	fmt.Fprintln(t, "OUTBOX\tPENDING\tFAILED\tDEAD\tOLDEST\tRELAYS\tOWNER\tPROBLEM")
+	for _, o := range outboxes[:min(len(outboxes), maxStatusRows)] {
+		numbers := "?\t?\t?\t?\t?\t?"
+		if n := o.Counts; n != nil {
+			numbers = fmt.Sprintf("%d\t%d\t%d\t%s\t%d\t%s", n.Pending, n.Failed, n.Dead, formatSeconds(n.OldestPendingAgeSeconds),
+				len(o.Status.Relays), replaceControls(cmp.Or(o.Status.Owner, &admin.Owner{Name: "-"}).Name))
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n", o.Name, numbers, replaceControls(o.Problem))
+	}
+	if more := len(outboxes) - maxStatusRows; more > 0 {
+		fmt.Fprintf(t, "and %d more, %d with problems; --output json lists all\n", more, max(withProblems-maxStatusRows, 0))
+	}
+	fmt.Fprintln(t, admin.AddOutboxFlag("\nto see all about one of them: outbox-relay status", outboxes[0].Name))
+	return t.Flush()
 }
 
-// readFullStatus reads the status of the outbox in a schema. name is empty unless it is one of many.
-func readFullStatus(ctx context.Context, conn *pgx.Conn, schema, name string) (*fullStatus, error) {
-	st, err := admin.ReadStatus(ctx, conn, schema)
-	if err != nil {
-		return nil, err
-	}
-	problems, err := doctor.FindProblems(ctx, conn, schema, st.Relays)
-	if err != nil {
-		return nil, err
-	}
-	return &fullStatus{st, nameFindings(problems, name)}, nil
-}
-
-func printProblems(w io.Writer, problems []setup.Finding) error {
-	if len(problems) == 0 {
-		return nil
-	}
-	if _, err := fmt.Fprint(w, "\nproblems in the database (outbox-relay doctor checks more):\n"); err != nil {
+// printStatus prints all about one outbox, its problems first.
+func printStatus(w io.Writer, o *outbox, st *doctor.Status) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "outbox in schema %s, version %d\n\n", o.schema, st.SchemaVersion)
+	if len(st.Problems) == 0 {
+		fmt.Fprintln(t, "all is well")
+	} else if err := printFindings(t, st.Problems); err != nil {
 		return err
 	}
-	return printFindings(w, problems)
-}
-
-func printStatus(w io.Writer, schema string, st *admin.Status) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "outbox in schema %s, version %d\n\n", schema, st.SchemaVersion)
-	if len(st.Pauses) > 0 {
-		fmt.Fprintln(t, formatPauses(st.Pauses))
-	}
-	known := map[event.Status]bool{}
-	for _, s := range statuses {
-		known[s.status] = true
+	fmt.Fprintln(t)
+	for _, c := range st.StatusCounts() {
 		about := ""
-		if st.IsEstimated(s.status) {
+		if c.IsEstimated {
 			about = "about "
 		}
-		fmt.Fprintf(t, "%s\t%s%d\t%s\n", s.status, about, st.Events[s.status], s.meaning)
+		fmt.Fprintf(t, "%s\t%s%d\t%s\n", c.Status, about, c.Count, c.Meaning)
 	}
-	for _, s := range slices.Sorted(maps.Keys(st.Events)) {
-		if !known[s] {
-			fmt.Fprintf(t, "%s\t%d\ta status that only a newer version of this program knows\n", s, st.Events[s])
-		}
+	fmt.Fprintf(t, "to see the events: %s --status STATUS\n", o.suggest("list"))
+	fmt.Fprintf(t, "\nnext retry or scheduled event:\t%s\n", st.DescribeNextDue())
+	if st.OldestPendingAgeSeconds != nil {
+		fmt.Fprintf(t, "oldest event that should have been sent:\t%s old\n", formatSeconds(st.OldestPendingAgeSeconds))
 	}
-
-	fmt.Fprintf(t, "\noldest event that should have been sent:\t%s\n", formatSeconds(st.OldestPendingAgeSeconds, func(age time.Duration) string {
-		return admin.FormatDuration(age) + " old"
-	}))
-	fmt.Fprintf(t, "next retry or scheduled event:\t%s\n", formatSeconds(st.NextDueSeconds, func(due time.Duration) string {
-		switch {
-		case due > 0:
-			return "in " + admin.FormatDuration(due)
-		case due > -event.LateThreshold: // the relay is about to claim it
-			return "now"
-		}
-		return "was due " + admin.FormatDuration(-due) + " ago, and is late"
-	}))
-
 	if st.PausedEvents > 0 {
 		fmt.Fprintf(t, "events that wait for the end of a pause:\t%d\n", st.PausedEvents)
 	}
 	if st.BulkEvents > 0 {
 		fmt.Fprintf(t, "events that give way to live ones (bulk):\t%d\n", st.BulkEvents)
 	}
-	if st.RejectedEvents > 0 {
-		fmt.Fprintf(t, "events that wait for their destination:\t%d; to try some at once: "+
-			"outbox-relay redeliver --status PENDING --outcome nacked --event-type TYPE\n", st.RejectedEvents)
-	}
-	if st.NeverDue > 0 {
-		fmt.Fprintf(t, "PENDING, but never due:\t%d, because available_at is infinity; to send one: outbox-relay redeliver ID\n", st.NeverDue)
-	}
-	if st.KeysHeldByDead > 0 {
-		fmt.Fprintf(t, "ordering keys that wait for a DEAD event:\t%d: outbox-relay list --held\n", st.KeysHeldByDead)
-	}
-	if st.KeysHeldByFailed > 0 {
-		fmt.Fprintf(t, "ordering keys that wait for a FAILED event:\t%d: outbox-relay list --held\n", st.KeysHeldByFailed)
-	}
-
-	printRelays(t, st)
+	printRelays(t, st.Status)
 	printTuning(t, st.Tuning)
 	return t.Flush()
 }
 
-// formatSeconds returns the text that describe returns for this number of seconds, or "none" if seconds is nil.
-func formatSeconds(seconds *float64, describe func(time.Duration) string) string {
+// formatSeconds formats a duration, or returns "-" if seconds is nil.
+func formatSeconds(seconds *float64) string {
 	if seconds == nil {
-		return "none"
+		return "-"
 	}
-	return describe(event.ToDuration(*seconds).Round(time.Millisecond))
+	return admin.FormatDuration(event.ToDuration(*seconds))
 }

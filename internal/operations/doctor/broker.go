@@ -8,31 +8,32 @@ import (
 	"github.com/outbox-relay/outbox-relay/publisher"
 )
 
-// checkBroker checks the connection to RabbitMQ, the configured exchange, and whether RabbitMQ confirms messages.
-func (c *checker) checkBroker(ctx context.Context) {
+// ExamineBroker checks the connection to RabbitMQ, the configured exchange, and whether RabbitMQ confirms messages.
+func ExamineBroker(ctx context.Context, opts publisher.Options) []setup.Finding {
 	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout)
 	defer cancel()
-	result, err := publisher.Check(ctx, c.opts.Broker)
+	var f findings
+	result, err := publisher.Check(ctx, opts)
 	if err != nil {
-		c.addError("RabbitMQ", err, "check --amqp-url (AMQP_URL), and that the broker runs")
-		return
+		f.fail(BrokerCheck, err.Error(), advise("check --amqp-url (AMQP_URL), and that the broker runs"))
+		return f
 	}
-	c.addOK("RabbitMQ", "version %s at %s", result.Version, result.URL)
-	exchange := c.opts.Broker.Exchange
+	f.ok(BrokerCheck, "version %s at %s", result.Version, result.URL)
 	switch {
 	case result.ExchangeError != nil:
-		c.addError("exchange", result.ExchangeError, "")
+		f.fail("exchange", result.ExchangeError.Error(), setup.Remedy{})
 	case result.ExchangeMissing:
-		c.add("exchange", setup.Warning, exchange+" does not exist yet", "the relay declares it when it starts; bind queues to it then")
-	case exchange == "":
-		c.addOK("exchange", "AMQP's default exchange")
+		f.warn("exchange", opts.Exchange+" does not exist yet", advise("the relay declares it when it starts; bind queues to it then"))
+	case opts.Exchange == "":
+		f.ok("exchange", "AMQP's default exchange")
 	default:
-		c.addOK("exchange", "%s exists, and may be published to", exchange)
+		f.ok("exchange", "%s exists, and may be published to", opts.Exchange)
 	}
 	if result.ConfirmError != nil {
-		c.addError("confirms", result.ConfirmError, "RabbitMQ should return and confirm a test message that it can't route; the test needs "+
-			"write permission for amq.default")
-		return
+		f.fail("confirms", result.ConfirmError.Error(), advise("RabbitMQ should return and confirm a test message that it can't route; the test needs "+
+			"write permission for amq.default"))
+	} else {
+		f.ok("confirms", "RabbitMQ returned and confirmed an unroutable test message after %s", result.ConfirmTime.Round(10*time.Microsecond))
 	}
-	c.addOK("confirms", "RabbitMQ returned and confirmed an unroutable test message after %s", result.ConfirmTime.Round(10*time.Microsecond))
+	return f
 }

@@ -1,116 +1,141 @@
-// Package doctor looks for problems in PostgreSQL and RabbitMQ that stop or delay events, or may do so soon. The result of each check is a
-// Finding, which says what to do about the problem. The checks change nothing, and send no message that a queue could receive.
+// Package doctor is the one place that judges what is wrong with an outbox. The commands status and doctor, the HTTP API and the operations
+// page show its findings, each of which says what to do. The checks change nothing, and send no message that a queue could receive.
 package doctor
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
-	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Options are the settings of the relay that the checks need.
+// Options are the settings of the relay that the checks of PostgreSQL need.
 type Options struct {
-	DatabaseConfig *pgx.ConnConfig
-	ListenConfig   *pgx.ConnConfig // for the connection that receives notifications; nil if the relay uses none (--wake=none)
-	Schema         string
-	IsMatch        bool // whether a pattern has found Schema
-	ScanInterval   time.Duration
-	Broker         publisher.Options
+	ListenConfig *pgx.ConnConfig // for the connection that receives notifications; nil if the relay uses none (--wake=none)
+	Schema       string
+	IsMatch      bool // whether a pattern has found Schema
 }
 
-// checkTimeout is the timeout of each check and of each connection attempt.
+// NotificationTest lets the outboxes of one database share the test of notifications, which needs another connection and can take seconds.
+// The zero value is ready to use, by several goroutines.
+type NotificationTest struct {
+	once     sync.Once
+	findings findings
+}
+
+// checkTimeout is the timeout of each check.
 const checkTimeout = 10 * time.Second
 
-// checker runs the checks, and collects their findings.
+// findings collects the results of checks.
+type findings []setup.Finding
+
+func (f *findings) ok(check, format string, args ...any) {
+	*f = append(*f, setup.Finding{Check: check, Level: setup.OK, Text: fmt.Sprintf(format, args...)})
+}
+
+func (f *findings) warn(check, text string, remedy setup.Remedy) {
+	*f = append(*f, setup.Finding{Check: check, Level: setup.Warning, Text: text, Remedy: remedy})
+}
+
+func (f *findings) fail(check, text string, remedy setup.Remedy) {
+	*f = append(*f, setup.Finding{Check: check, Level: setup.Failure, Text: text, Remedy: remedy})
+}
+
+// advise returns a remedy without a statement or a command.
+func advise(text string) setup.Remedy { return setup.Remedy{Text: text} }
+
+// checker runs the checks of PostgreSQL for one outbox.
 type checker struct {
-	opts          Options
-	statements    *sql.DoctorStatements
-	conn          *pgx.Conn
-	pendingChecks []func(context.Context) // checks of the database that have not run yet; a check can append others
-	findings      []setup.Finding
+	findings
+	opts       Options
+	statements *sql.DoctorStatements
+	conn       *pgx.Conn
 
-	timeout           time.Duration // timeout of each check
-	maxTransactionAge time.Duration // how long a transaction may be open before the doctor warns about it
-
-	// Results of earlier checks, which later checks use.
-	schemaIsNewer     bool // whether the schema is newer than this program, so that its functions and indexes can't be checked
-	notificationsWork bool // whether writers notify relays, and a test notification has arrived
+	isTrusted bool  // whether the schema has an outbox whose views and functions are safe to run
+	version   int32 // of the schema; 0 if it can't be used
 }
 
-// add appends a finding to c.findings. If level is OK, remedy is ignored.
-func (c *checker) add(check string, level setup.Level, text, remedy string) {
-	if level == setup.OK {
-		remedy = ""
-	}
-	c.findings = append(c.findings, setup.Finding{Check: check, Level: level, Text: text, Remedy: remedy})
-}
-
-// addOK appends a finding that a check found no problem.
-func (c *checker) addOK(check, format string, args ...any) {
-	c.add(check, setup.OK, fmt.Sprintf(format, args...), "")
-}
-
-// addError appends a Failure for a check that ended with err. If remedy is empty, addError chooses one that fits err, if there is one.
-func (c *checker) addError(check string, err error, remedy string) {
-	if remedy == "" && (pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded)) {
-		remedy = "the server is busy, or a session holds a lock on the table: select * from pg_locks where not granted"
-	}
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && remedy == "" && pg.Code == "42501" { // insufficient_privilege
-		remedy = grantRemedy
-	}
-	c.add(check, setup.Failure, err.Error(), remedy)
-}
-
-// Examine runs all checks, one after another, and returns their findings. After an error or a timeout, it continues with the next check.
-func Examine(ctx context.Context, opts Options) ([]setup.Finding, error) {
+// Examine runs the checks of PostgreSQL for one outbox. It stops if the outbox is locked or the connection is lost, as after a timeout, so
+// that other outboxes do not have to wait. After any other error it continues with the checks that are still possible.
+func Examine(ctx context.Context, conn *pgx.Conn, opts Options, notifications *NotificationTest) ([]setup.Finding, error) {
 	statements, err := sql.ForDoctor(opts.Schema)
 	if err != nil {
 		return nil, err
 	}
-	c := &checker{opts: opts, statements: statements, timeout: checkTimeout, maxTransactionAge: maxTransactionAge}
-	c.checkDatabase(ctx)
-	c.checkBroker(ctx)
+	c := &checker{opts: opts, statements: statements, conn: conn}
+	c.run(ctx, "PostgreSQL", c.checkServer)
+	notifications.once.Do(func() {
+		shared := &checker{opts: opts, statements: statements, conn: conn}
+		shared.run(ctx, "notifications", shared.checkNotifications)
+		shared.run(ctx, "wake-up locks", shared.checkWakeUpLocks)
+		notifications.findings = shared.findings
+	})
+	c.findings = append(c.findings, notifications.findings...)
+	c.run(ctx, "schema", c.checkVersion)
+	if c.isTrusted { // also if the version can't be read, because these checks find out why
+		c.run(ctx, "set-up", c.checkSetup)
+		c.run(ctx, "privileges", c.checkPrivileges)
+	}
+	if c.version == sql.Version() { // this program does not know the definitions of a newer schema
+		c.run(ctx, "definitions", c.checkDefinitions)
+	}
+	if c.version >= sql.Version() {
+		c.run(ctx, "untrusted roles", c.checkExposures)
+		c.run(ctx, "creators of schemas", c.checkSchemaCreators)
+		c.run(ctx, "dead rows", c.checkDeadRows)
+		c.run(ctx, "oldest transaction", c.checkVacuum)
+		c.run(ctx, setup.SequenceCheck, c.checkSequencePosition)
+		c.run(ctx, "events", c.checkEvents)
+	}
 	return c.findings, nil
 }
 
-// checkDatabase runs the checks that need a connection to the database.
-func (c *checker) checkDatabase(ctx context.Context) {
-	c.pendingChecks = []func(context.Context){c.checkServer, c.checkSchema, c.checkNotifications, c.checkWakeUpLocks}
-	for len(c.pendingChecks) > 0 {
-		if c.conn == nil || c.conn.IsClosed() { // pgx closes the connection when a check times out
-			var err error
-			if c.conn, err = connect(ctx, c.opts.DatabaseConfig); err != nil {
-				c.addError("PostgreSQL", err, "check --database-url (DATABASE_URL), and that the server runs and allows connections from this host")
-				return
-			}
-		}
-		c.runNextCheck(ctx)
+// run runs a check, which adds its findings under the given name. If the check returns an error, run adds a Failure.
+func (c *checker) run(ctx context.Context, name string, check func(ctx context.Context, name string) error) {
+	if c.conn.IsClosed() {
+		return
 	}
-	connection.Close(ctx, c.conn)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if err := check(ctx, name); err != nil {
+		c.findings = append(c.findings, FromError(name, err))
+	}
 }
 
-// runNextCheck removes the first of c.pendingChecks, and runs it with a timeout.
-func (c *checker) runNextCheck(ctx context.Context) {
-	check := c.pendingChecks[0]
-	c.pendingChecks = c.pendingChecks[1:]
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	check(ctx)
+// FromError returns the Failure of a check that ended with err, with a remedy if there is one that fits.
+func FromError(check string, err error) setup.Finding {
+	f := setup.Finding{Check: check, Level: setup.Failure, Text: err.Error()}
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42501" { // insufficient_privilege
+		f.Remedy = grantRemedy
+	} else if pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded) {
+		f.Remedy = advise("the server is busy or unreachable, or a session holds a lock: see its log, and the view pg_locks")
+	}
+	return f
 }
 
 // query executes a statement and returns its rows, each as a struct with a field for each column.
-func query[T any](ctx context.Context, c *checker, statement string, args pgx.StrictNamedArgs) ([]T, error) {
-	return sql.QueryAll(ctx, c.conn, statement, args, pgx.RowToStructByName[T])
+func query[T any](ctx context.Context, c *checker, statement string) ([]T, error) {
+	return sql.QueryAll(ctx, c.conn, statement, nil, pgx.RowToStructByName[T])
 }
 
-// eventsTable returns the quoted name of the events table, with its schema.
-func (c *checker) eventsTable() string { return pgx.Identifier{c.opts.Schema, "events"}.Sanitize() }
+// qualified returns the quoted name of an object in the outbox's schema.
+func (c *checker) qualified(name string) string {
+	return pgx.Identifier{c.opts.Schema, name}.Sanitize()
+}
+
+// ForOutbox adds the name of one of many outboxes to findings, and to their commands. It returns findings. name may be empty.
+func ForOutbox(name string, findings []setup.Finding) []setup.Finding {
+	for i := range findings {
+		f := &findings[i]
+		f.Outbox, f.Remedy.Command = name, admin.AddOutboxFlag(f.Remedy.Command, name)
+	}
+	return findings
+}

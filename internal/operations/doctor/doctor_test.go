@@ -22,12 +22,15 @@ import (
 
 func TestMain(m *testing.M) { stacktest.VerifyTestMain(m) }
 
-// testEnv is the environment of a test: a database with an outbox, and a RabbitMQ vhost.
+// testEnv is the environment of a test: a database with an outbox.
 type testEnv struct {
 	tb   testing.TB
 	conn *pgx.Conn
 	url  string
 	o    Options
+
+	database *pgx.ConnConfig
+	broker   publisher.Options
 }
 
 func newTestEnv(tb testing.TB) *testEnv {
@@ -37,12 +40,15 @@ func newTestEnv(tb testing.TB) *testEnv {
 	if err := sql.Migrate(tb.Context(), env.conn, "outbox", nil); err != nil {
 		tb.Fatal(err)
 	}
-	env.o = Options{
-		DatabaseConfig: env.config(env.url), ListenConfig: env.config(env.url), Schema: "outbox", ScanInterval: 5 * time.Second,
-		Broker: publisher.Options{
-			URLs: urls(stacktest.NewVhost(tb)), Exchange: "outbox", ExchangeType: "topic", RoutingKey: "{{.EventType}}",
-			ConfirmTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
-		},
+	env.database, env.o = env.config(env.url), Options{ListenConfig: env.config(env.url), Schema: "outbox"}
+	return env
+}
+
+// withBroker makes examine check RabbitMQ, too.
+func (env *testEnv) withBroker(url string) *testEnv {
+	env.broker = publisher.Options{
+		URLs: urls(url), Exchange: "outbox", ExchangeType: "topic", RoutingKey: "{{.EventType}}",
+		ConfirmTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
 	}
 	return env
 }
@@ -83,9 +89,17 @@ func (env *testEnv) exec(statements ...string) {
 
 func (env *testEnv) examine() []setup.Finding {
 	env.tb.Helper()
-	findings, err := Examine(env.tb.Context(), env.o)
+	conn, err := pgx.ConnectConfig(env.tb.Context(), env.database)
 	if err != nil {
 		env.tb.Fatal(err)
+	}
+	defer func() { _ = conn.Close(context.Background()) }()
+	findings, err := Examine(env.tb.Context(), conn, env.o, new(NotificationTest))
+	if err != nil {
+		env.tb.Fatal(err)
+	}
+	if env.broker.URLs != nil {
+		findings = append(findings, ExamineBroker(env.tb.Context(), env.broker)...)
 	}
 	return findings
 }
@@ -94,7 +108,7 @@ func (env *testEnv) examine() []setup.Finding {
 func (env *testEnv) want(findings []setup.Finding, check string, level setup.Level, text string) {
 	env.tb.Helper()
 	if !slices.ContainsFunc(findings, func(f setup.Finding) bool {
-		return f.Check == check && f.Level == level && strings.Contains(f.Text, text) && (level != setup.OK || f.Remedy == "")
+		return f.Check == check && f.Level == level && strings.Contains(f.Text, text) && (level != setup.OK || f.Remedy == setup.Remedy{})
 	}) {
 		env.tb.Errorf("no %s of %s with %q in %+v", level, check, text, findings)
 	}
@@ -102,14 +116,14 @@ func (env *testEnv) want(findings []setup.Finding, check string, level setup.Lev
 
 func TestHealthy(t *testing.T) {
 	t.Parallel()
-	env := newTestEnv(t)
+	env := newTestEnv(t).withBroker(stacktest.NewVhost(t))
 	findings := env.examine()
 	for _, f := range findings {
 		if f.Level != setup.OK && f.Check != "relays" && f.Check != "exchange" && f.Check != "two-phase commit" {
 			t.Errorf("%+v", f)
 		}
 	}
-	env.want(findings, "relays", setup.Warning, "none is connected")
+	env.want(findings, "relays", setup.Warning, "no relay is connected")
 	env.want(findings, "exchange", setup.Warning, "outbox does not exist yet")
 	env.want(findings, "two-phase commit", setup.Warning, "PREPARE TRANSACTION fails") // the test servers allow prepared transactions
 	env.want(findings, "notifications", setup.OK, "a test notification arrived")
@@ -119,7 +133,7 @@ func TestHealthy(t *testing.T) {
 func TestNoWarningAboutCommitsOfCitus(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.o.DatabaseConfig.RuntimeParams["citus.version"] = "13.2.0"
+	env.database.RuntimeParams["citus.version"] = "13.2.0"
 	findings := env.examine()
 	env.want(findings, "PostgreSQL", setup.OK, "version")
 	if slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Check == "two-phase commit" }) {
@@ -130,8 +144,8 @@ func TestNoWarningAboutCommitsOfCitus(t *testing.T) {
 // The messages that test the exchange and the confirms must not reach any queue, not even one that is bound for everything.
 func TestLeavesNoMessage(t *testing.T) {
 	t.Parallel()
-	env := newTestEnv(t)
-	list, err := env.o.Broker.URLs()
+	env := newTestEnv(t).withBroker(stacktest.NewVhost(t))
+	list, err := env.broker.URLs()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +180,7 @@ func TestLeavesNoMessage(t *testing.T) {
 	findings = env.examine()
 	env.want(findings, "exchange", setup.OK, "may be published to")
 	env.want(findings, "confirms", setup.Failure, "403 ACCESS_REFUSED")
-	env.o.Broker.ExchangeType = "fanout"
+	env.broker.ExchangeType = "fanout"
 	env.want(env.examine(), "exchange", setup.Failure, "is not a durable fanout exchange")
 }
 
@@ -182,14 +196,33 @@ func TestDrift(t *testing.T) {
 		"update pg_index set indisvalid = false where indexrelid = 'outbox.events_new'::regclass",
 		"alter table outbox.events set (fillfactor = 100)")
 	findings := env.examine()
-	env.want(findings, setup.TriggerCheck, setup.Failure, "disabled")
-	env.want(findings, "status trigger", setup.Warning, "missing")
-	env.want(findings, "schedule trigger", setup.Warning, "disabled")
-	env.want(findings, "functions", setup.Failure, "notify_relays was altered")
-	env.want(findings, "indexes", setup.Failure, "events_due is missing")
-	env.want(findings, "indexes", setup.Failure, "events_new is invalid")
-	env.want(findings, "indexes", setup.Warning, "mine depends on status, which every claim changes")
-	env.want(findings, "storage parameters", setup.Warning, "fillfactor=80")
+	env.want(findings, "notify trigger", setup.Failure, "disabled")
+	for _, text := range []string{
+		"trigger events_follow_status is missing", "trigger events_schedule is disabled", "function notify_relays was altered",
+		"index events_due is missing", "index events_new is disabled or invalid",
+	} {
+		env.want(findings, "definitions", setup.Failure, text)
+	}
+	env.want(findings, "definitions", setup.Warning, "mine depends on status, which every claim changes")
+	env.want(findings, "definitions", setup.Warning, "fillfactor=80")
+}
+
+// A statement sees the catalogs as of its snapshot, but functions such as pg_get_indexdef see the present, and return null for an object that
+// has just been dropped. The old snapshot of this test makes that race certain.
+func TestObjectsAreDroppedDuringTheChecks(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	env.exec("create table outbox.mine ()", "alter table outbox.mine owner to pg_monitor")
+	conn := env.connect()
+	stacktest.Exec(t, conn, "begin isolation level repeatable read; select 1")
+	env.exec("drop index outbox.events_due", "drop trigger events_schedule on outbox.events", "drop table outbox.mine")
+	env.o.ListenConfig = nil
+	findings, err := Examine(t.Context(), conn, env.o, new(NotificationTest))
+	if err != nil || strings.Contains(fmt.Sprint(findings), "NULL") {
+		t.Errorf("%+v, %v", findings, err)
+	}
+	env.want(findings, "definitions", setup.Failure, "index events_due")
+	env.want(findings, "definitions", setup.Failure, "trigger events_schedule")
 }
 
 // Each of the three ways in the remedy lets a transaction be prepared.
@@ -210,7 +243,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	}
 	isWarning := func(f setup.Finding) bool { return f.Check == "two-phase commit" }
 	findings := env.examine()
-	remedy := findings[slices.IndexFunc(findings, isWarning)].Remedy
+	remedy := findings[slices.IndexFunc(findings, isWarning)].Remedy.Text
 	if err := prepare(regexp.MustCompile(`set local \S+ = off`).FindString(remedy)); err != nil {
 		t.Error(err)
 	}
@@ -220,7 +253,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
 		t.Error("the setting for a role does not help")
 	}
-	env.want(findings, setup.TriggerCheck, setup.Warning, "has outbox_relay.notify=off")
+	env.want(findings, "notify trigger", setup.Warning, "has outbox_relay.notify=off")
 	env.exec(role + " reset all")
 
 	env.exec(regexp.MustCompile(`alter table .*`).FindString(remedy))
@@ -228,7 +261,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	if findings = env.examine(); prepare("") != nil || slices.ContainsFunc(findings, isWarning) {
 		t.Error("disabling the trigger does not help")
 	}
-	env.want(findings, setup.TriggerCheck, setup.OK, "is disabled")
+	env.want(findings, "notify trigger", setup.OK, "is disabled")
 }
 
 func TestSessionThatKeepsAWakeUpLockIsNamed(t *testing.T) {
@@ -259,63 +292,65 @@ func TestDeadAndLateEvents(t *testing.T) {
 		       ('a', '1', 'e', '{}', 'PENDING', 'relay', now() - interval '90 minutes', now() - interval '90 minutes', null, null),
 		       ('a', '1', 'e', '{}', 'PENDING', 'relay', 'infinity', now(), null, null)`)
 	findings := env.examine()
-	env.want(findings, "events never due", setup.Warning, "1 PENDING with infinity")
-	env.want(findings, "DEAD events", setup.Warning, "1")
-	env.want(findings, "oldest waiting event", setup.Warning, "1h3")
+	env.want(findings, "events never due", setup.Warning, "1 PENDING event with infinity")
+	env.want(findings, DeadCheck, setup.Failure, "1 event")
+	env.want(findings, LateCheck, setup.Failure, "1h3")
+	if !strings.Contains(fmt.Sprint(findings), "no queue is bound to x") {
+		t.Errorf("no cause in %+v", findings)
+	}
 	env.exec(`update outbox.events set available_at = now() + interval '1 second', waits_for = 'destination', waits_on = 'x' where waits_for = 'relay'`)
-	env.want(env.examine(), "oldest waiting event", setup.Warning, "1h3") // RabbitMQ has rejected this event again and again, because the queue is full
-	env.want(findings, "bindings", setup.Warning, "1 of the events that are FAILED or DEAD were returned by RabbitMQ: no queue is bound to x")
+	env.want(env.examine(), LateCheck, setup.Failure, "1h3") // RabbitMQ has rejected this event again and again, because the queue is full
 }
 
-func TestOldTransactions(t *testing.T) {
+// No event is late while a FAILED one waits for its retry, but the outbox is not well.
+func TestFailedEventsAreAProblem(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	statements, err := sql.ForDoctor("outbox")
+	env.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, available_at, created_at, last_error)
+		values ('a', '1', 'e', '{}', 'FAILED', 'time', now() + interval '1 hour', now() - interval '2 hours', 'no queue')`)
+	status, err := ReadStatus(t.Context(), env.conn, "outbox", "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := env.connect()
-	if _, err := other.Exec(t.Context(), "begin; create table held ()"); err != nil {
-		t.Fatal(err)
+	if f := status.Problems[0]; f.Check != FailedCheck || f.Level != setup.Failure || !strings.Contains(f.Remedy.Command, "--outbox shop") ||
+		!strings.HasPrefix(f.Cause, "no queue (1 event, the oldest inserted 2h") {
+		t.Errorf("%+v", f)
 	}
-	c := &checker{opts: env.o, statements: statements, conn: env.conn, maxTransactionAge: maxTransactionAge}
-	c.checkVacuum(t.Context())
-	env.want(c.findings, "oldest transaction", setup.OK, "nothing")
-	c.maxTransactionAge = time.Nanosecond
-	c.checkVacuum(t.Context())
-	env.want(c.findings, "oldest transaction", setup.Warning,
-		"keeps vacuum from removing deleted rows: idle in transaction: begin; create table held ()")
 }
 
-// If another session locks the table, the checks that need it time out, and say so. The others do not.
-func TestChecksThatTimeOut(t *testing.T) {
-	t.Parallel()
+// The remedies that need lower limits than the command has. The test is not parallel, because it changes the limits.
+func TestRemediesForVacuum(t *testing.T) {
 	env := newTestEnv(t)
-	statements, err := sql.ForDoctor("outbox")
-	if err != nil {
-		t.Fatal(err)
-	}
-	env.exec("begin", "lock table outbox.events")
-	isAnswered := func(f setup.Finding) bool { return f.Check == "relays" && f.Level == setup.Warning }
-	isUnexplained := func(f setup.Finding) bool {
-		return f.Level == setup.Failure && !strings.Contains(f.Remedy, "a session holds a lock")
-	}
-	c := &checker{opts: env.o, statements: statements, timeout: time.Second, maxTransactionAge: maxTransactionAge}
-	c.checkDatabase(t.Context())
-	// A busy machine needs longer for the other checks.
-	for (!slices.ContainsFunc(c.findings, isAnswered) || slices.ContainsFunc(c.findings, isUnexplained)) && c.timeout < 20*time.Second {
-		c.findings, c.timeout = nil, 2*c.timeout
-		c.checkDatabase(t.Context())
-	}
-	for _, check := range []string{"events", "bindings"} {
-		env.want(c.findings, check, setup.Failure, "deadline exceeded")
-	}
-	for _, f := range c.findings {
-		if isUnexplained(f) {
-			t.Errorf("%+v", f)
+	env.want(env.examine(), "oldest transaction", setup.OK, "nothing")
+	defer func(age time.Duration, rows int64) { maxTransactionAge, maxDeadRows = age, rows }(maxTransactionAge, maxDeadRows)
+	maxTransactionAge, maxDeadRows = 0, 10
+	remedyOf := func(text string) string {
+		for _, f := range env.examine() {
+			if f.Level == setup.Warning && strings.Contains(f.Check+f.Text, text) {
+				return f.Remedy.Statement
+			}
 		}
+		return ""
 	}
-	env.want(c.findings, "relays", setup.Warning, "none is connected")
+	env.exec("alter table outbox.events set (autovacuum_enabled = off)")
+	writer := env.connect()
+	stacktest.Exec(t, writer, "begin; select outbox.enqueue('a', '1', 'e', '{}') from generate_series(1, 100)")
+	for _, text := range []string{"keeps vacuum from removing deleted rows: idle in transaction: begin; select outbox.enqueue", "dead rows"} {
+		var statement string
+		stacktest.Eventually(t, text, func() bool { statement = remedyOf(text); return statement != "" })
+		env.exec(statement)
+		stacktest.Eventually(t, "no more "+text, func() bool { return remedyOf(text) == "" })
+	}
+}
+
+// The checks do not wait for a lock, and name the session that has it.
+func TestLockedTable(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	env.exec("begin", "lock table outbox.events")
+	findings := env.examine()
+	env.want(findings, "schema", setup.Failure, fmt.Sprint("table events is locked by pid ", env.conn.PgConn().PID()))
+	env.want(findings, "notifications", setup.OK, "arrived")
 }
 
 // With a newer schema, differences to this version must not be reported as problems.
@@ -327,7 +362,7 @@ func TestNewerSchema(t *testing.T) {
 	findings := env.examine()
 	env.want(findings, "schema", setup.Warning, "version 99 is newer than this program's")
 	for _, f := range findings {
-		if f.Level == setup.Failure || f.Check == "storage parameters" {
+		if f.Level == setup.Failure || f.Check == "definitions" {
 			t.Errorf("%+v", f)
 		}
 	}
@@ -347,7 +382,7 @@ func TestPoolerSwallowsNotifications(t *testing.T) {
 		}
 	}()
 	env.o.ListenConfig = env.config(pooler.URL)
-	env.o.DatabaseConfig = env.config(pooler.URL)
+	env.database = env.config(pooler.URL)
 	findings := env.examine()
 	env.want(findings, "notifications", setup.Warning, "this is how a pooler in transaction mode behaves")
 	env.want(findings, "schema", setup.OK, "version")
@@ -356,16 +391,13 @@ func TestPoolerSwallowsNotifications(t *testing.T) {
 func TestServersDown(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	env.o.DatabaseConfig = env.config("postgres://me:s3cr3t@127.0.0.1:1/shop")
-	env.o.Broker.URLs = urls("amqp://me:s3cr3t@127.0.0.1:1/")
-	findings := env.examine()
-	env.want(findings, "PostgreSQL", setup.Failure, "127.0.0.1")
+	env.o.ListenConfig = env.config("postgres://me:s3cr3t@127.0.0.1:1/shop")
+	findings := env.withBroker("amqp://me:s3cr3t@127.0.0.1:1/").examine()
+	env.want(findings, "notifications", setup.Failure, "127.0.0.1")
 	env.want(findings, "RabbitMQ", setup.Failure, "127.0.0.1:1")
-	for _, f := range findings {
-		if strings.Contains(f.Text+f.Remedy, "s3cr3t") {
-			t.Errorf("a password: %+v", f)
-		}
+	if strings.Contains(fmt.Sprint(findings), "s3cr3t") {
+		t.Errorf("a password: %+v", findings)
 	}
-	env.o.DatabaseConfig, env.o.Schema = env.config(env.url), "none"
+	env.o.Schema = "none"
 	env.want(env.examine(), "schema", setup.Failure, "run `outbox-relay migrate`")
 }

@@ -22,17 +22,14 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 }
 
 // checkPrivileges checks which commands of outbox-relay the current database role may run.
-func (c *checker) checkPrivileges(ctx context.Context) {
-	const check = "privileges"
+func (c *checker) checkPrivileges(ctx context.Context, check string) error {
 	user, err := sql.QueryOne(ctx, c.conn, "select current_user::text", nil, pgx.RowTo[string])
 	if err != nil {
-		c.addError(check, err, "")
-		return
+		return err
 	}
 	privileges, err := setup.ReadPrivileges(ctx, c.conn, c.opts.Schema, user)
 	if err != nil {
-		c.addError(check, err, "")
-		return
+		return err
 	}
 	needed, granted := map[string][]string{}, map[string]bool{} // needed contains the privileges of each role
 	for _, p := range privileges {
@@ -51,7 +48,7 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 			allowed = append(allowed, entry.commands)
 		case granted[entry.typicalPrivilege]:
 			healthy = false
-			c.add(check, setup.Failure, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
+			c.fail(check, fmt.Sprintf("role %s can't %s: it lacks %s", user, entry.commands, strings.Join(missing, ", ")), grantRemedy)
 		}
 	}
 	if len(allowed) == 0 && healthy && granted["select on table events"] {
@@ -59,13 +56,14 @@ func (c *checker) checkPrivileges(ctx context.Context) {
 	}
 	switch {
 	case len(allowed) > 0:
-		c.addOK(check, "role %s may %s", user, strings.Join(allowed, ", "))
+		c.ok(check, "role %s may %s", user, strings.Join(allowed, ", "))
 	case healthy:
-		c.add(check, setup.Failure, fmt.Sprintf("role %s has no privileges for the outbox", user), grantRemedy)
+		c.fail(check, fmt.Sprintf("role %s has no privileges for the outbox", user), grantRemedy)
 	}
+	return nil
 }
 
 // grantRemedy is the remedy if the current role lacks a privilege. It names no statement, because that depends on who the role is.
-const grantRemedy = "if the role is meant to use this outbox, make it a member of the role for its task (docs/setup.md); a tenant gets only " +
+var grantRemedy = advise("if the role is meant to use this outbox, make it a member of the role for its task (docs/setup.md); a tenant gets only " +
 	"outbox_writer_TENANT and outbox_consumer_TENANT of its own outbox. If it is a member already: as the schema's owner run the SQL that " +
-	"`outbox-relay migrate --grants` prints, for a tenant's outbox with --tenant NAME"
+	"`outbox-relay migrate --grants` prints, for a tenant's outbox with --tenant NAME")

@@ -8,149 +8,130 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// checkSchema checks the version of the schema. Then it adds the checks that are possible with this version to c.pendingChecks.
-func (c *checker) checkSchema(ctx context.Context) {
-	const check = "schema"
+// checkVersion checks whether this program can use the schema. It sets c.isTrusted and c.version.
+func (c *checker) checkVersion(ctx context.Context, check string) (err error) {
 	if c.opts.IsMatch {
 		if err := sql.CheckMatch(ctx, c.conn, c.opts.Schema); err != nil {
-			c.addError(check, err, "")
-			return
+			return err
 		}
 	}
-	version, err := sql.ReadVersion(ctx, c.conn, c.opts.Schema)
-	if err != nil {
-		c.addError(check, err, "")
-		if _, missing := errors.AsType[*sql.SchemaError](err); !missing {
-			c.pendingChecks = append(c.pendingChecks, c.checkSetup, c.checkPrivileges) // they find out why the version can't be read
-		}
-		return
+	if err := admin.CheckNotLocked(ctx, c.conn, c.opts.Schema); err != nil {
+		return err
 	}
-	if c.schemaIsNewer = version > sql.Version(); c.schemaIsNewer {
-		c.add(check, setup.Warning, fmt.Sprintf("version %d is newer than this program's %d", version, sql.Version()),
-			"upgrade this program too, once the rolling upgrade is over")
-	} else {
-		c.addOK(check, "%q has version %d", c.opts.Schema, version)
-		c.pendingChecks = append(c.pendingChecks, c.checkFunctions, c.checkScheduleTrigger, c.checkStatusTrigger, c.checkIndexes)
-	}
-	c.pendingChecks = append(c.pendingChecks, c.checkExposures, c.checkSchemaCreators, c.checkSetup, c.checkPrivileges, c.checkTable,
-		c.checkEvents, c.checkSequencePosition, c.checkVacuum, c.checkRelays, c.checkReturnedEvents)
-}
-
-// checkFunctions checks whether the SQL functions are as the migrations created them.
-func (c *checker) checkFunctions(ctx context.Context) {
-	const check = "functions"
-	expected, err := sql.ExpectedDefinitions(c.opts.Schema)
-	if err != nil {
-		c.addError(check, err, "")
-		return
-	}
-	found, err := query[struct{ Name, Body string }](ctx, c, c.statements.DoctorFunctions, nil)
-	if err != nil {
-		c.addError(check, err, "")
-		return
-	}
-	bodies := map[string]string{}
-	for _, f := range found {
-		bodies[f.Name] = f.Body
-	}
-	var wrong []string
-	for _, name := range slices.Sorted(maps.Keys(expected.Functions)) {
-		switch body, ok := bodies[name]; {
-		case !ok:
-			wrong = append(wrong, name+" is missing")
-		case body != expected.Functions[name]:
-			wrong = append(wrong, name+" was altered")
-		}
-	}
-	if len(wrong) > 0 {
-		c.add(check, setup.Failure, strings.Join(wrong, ", "), setup.RestoreRemedy)
-		return
-	}
-	c.addOK(check, "all %d are as the migrations created them", len(expected.Functions))
-}
-
-// checkScheduleTrigger checks the trigger that keeps scheduled events out of the way of new ones.
-func (c *checker) checkScheduleTrigger(ctx context.Context) {
-	c.checkTrigger(ctx, "schedule trigger", "events_schedule", "BEFORE INSERT", "schedule()")
-}
-
-// checkStatusTrigger checks the trigger that sets waits_for after somebody has updated a status by hand.
-func (c *checker) checkStatusTrigger(ctx context.Context) {
-	c.checkTrigger(ctx, "status trigger", "events_follow_status", "AFTER UPDATE", "follow_status()")
-}
-
-// checkTrigger checks that the trigger with this name is enabled, and that its definition contains timing and function.
-func (c *checker) checkTrigger(ctx context.Context, check, name, timing, function string) {
-	type trigger struct {
-		Enabled    bool
-		Definition string
-	}
-	found, err := query[trigger](ctx, c, c.statements.DoctorTrigger, pgx.StrictNamedArgs{"trigger": name})
-	switch {
+	c.version, err = sql.ReadVersion(ctx, c.conn, c.opts.Schema)
+	_, isUnusable := errors.AsType[*sql.SchemaError](err)
+	switch c.isTrusted = !isUnusable; {
 	case err != nil:
-		c.addError(check, err, "")
-	case len(found) == 0:
-		c.add(check, setup.Warning, "trigger "+name+" is missing", setup.RestoreRemedy)
-	case !found[0].Enabled:
-		c.add(check, setup.Warning, "trigger "+name+" is disabled", fmt.Sprintf("alter table %s enable trigger %s", c.eventsTable(), name))
-	case !strings.Contains(found[0].Definition, timing) || !strings.Contains(found[0].Definition, function):
-		c.add(check, setup.Warning, "trigger "+name+" was altered: "+found[0].Definition, setup.RestoreRemedy)
+		return err
+	case c.version > sql.Version():
+		c.warn(check, fmt.Sprintf("version %d is newer than this program's %d", c.version, sql.Version()),
+			advise("upgrade this program too, once the rolling upgrade is over"))
 	default:
-		c.addOK(check, "trigger %s exists and is enabled", name)
+		c.ok(check, "%q has version %d", c.opts.Schema, c.version)
 	}
+	return nil
 }
 
-// index is an index of the events table.
-type index struct {
-	Name, Definition string
-	Valid            bool
-	ClaimColumns     []string // columns in the index that each claim updates, so that the index makes claims slower
+// object is a row of the statement DoctorObjects.
+type object struct {
+	Name         string // the kind and the name, such as "index events_new"
+	Definition   string
+	Repair       *string // statement that makes a disabled trigger or an invalid index work; nil if it works
+	ClaimColumns *string // columns of an index that each claim updates; nil if there are none
 }
 
-// checkIndexes checks whether the indexes are as the migrations created them, and whether other indexes make claims slower.
-func (c *checker) checkIndexes(ctx context.Context) {
-	const check = "indexes"
-	expected, err := sql.ExpectedDefinitions(c.opts.Schema)
+// checkDefinitions checks whether functions, triggers, indexes and storage parameters are as the migrations created them, and whether other
+// indexes make claims slower. The trigger that notifies is left to checkSetup.
+func (c *checker) checkDefinitions(ctx context.Context, check string) error {
+	definitions, err := sql.ExpectedDefinitions(c.opts.Schema)
 	if err != nil {
-		c.addError(check, err, "")
-		return
+		return err
 	}
-	found, err := query[index](ctx, c, c.statements.DoctorIndexes, nil)
+	expected := map[string]string{"trigger events_schedule": "BEFORE INSERT schedule", "trigger events_follow_status": "AFTER UPDATE follow_status"}
+	for name, body := range definitions.Functions {
+		expected["function "+name] = body
+	}
+	for name, definition := range definitions.Indexes {
+		expected["index "+name] = definition
+	}
+	objects, err := query[object](ctx, c, c.statements.DoctorObjects)
 	if err != nil {
-		c.addError(check, err, "")
-		return
+		return err
 	}
-	healthy := true
-	addProblem := func(level setup.Level, text, remedy string) {
-		healthy = false
-		c.add(check, level, text, remedy)
-	}
-	for _, name := range slices.Sorted(maps.Keys(expected.Indexes)) {
-		at := slices.IndexFunc(found, func(i index) bool { return i.Name == name })
-		switch {
-		case at < 0:
-			addProblem(setup.Failure, name+" is missing: claims read the whole table", setup.RestoreRemedy)
-		case !found[at].Valid:
-			addProblem(setup.Failure, name+" is invalid, because CREATE INDEX CONCURRENTLY or REINDEX failed",
-				"reindex index concurrently "+pgx.Identifier{c.opts.Schema, name}.Sanitize())
-		case found[at].Definition != expected.Indexes[name]:
-			addProblem(setup.Failure, fmt.Sprintf("%s is %s, not %s", name, found[at].Definition, expected.Indexes[name]), setup.RestoreRemedy)
+	before := len(c.findings)
+	for _, name := range slices.Sorted(maps.Keys(expected)) {
+		switch i := slices.IndexFunc(objects, func(o object) bool { return o.Name == name }); {
+		case i < 0:
+			c.fail(check, name+" is missing", setup.Restore)
+		case objects[i].Repair != nil:
+			c.fail(check, name+" is disabled or invalid", setup.Remedy{Statement: *objects[i].Repair})
+		case objects[i].Definition != expected[name]:
+			c.fail(check, name+" was altered", setup.Restore)
 		}
 	}
-	for _, i := range found {
-		if len(i.ClaimColumns) > 0 {
-			addProblem(setup.Warning, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost "+
-				"twice as much", i.Name, strings.Join(i.ClaimColumns, ", ")),
-				"unless it enforces a constraint, drop the index; outbox-relay list finds events by their status without it")
+	for _, o := range objects {
+		if o.ClaimColumns != nil {
+			c.warn(check, fmt.Sprintf("%s depends on %s, which every claim changes: claims are no longer HOT updates, and cost twice as much",
+				o.Name, *o.ClaimColumns), setup.Remedy{
+				Text:      "unless it enforces a constraint; outbox-relay list finds events by their status without it",
+				Statement: "drop index concurrently " + c.qualified(strings.TrimPrefix(o.Name, "index ")),
+			})
 		}
+		definitions.Options = slices.DeleteFunc(definitions.Options, func(option string) bool { return o.Name == "parameter "+option })
 	}
-	if healthy {
-		c.addOK(check, "all %d are valid", len(expected.Indexes))
+	if list := strings.Join(definitions.Options, ", "); list != "" {
+		c.warn(check, "storage parameters are not as the migrations set them: "+list,
+			setup.Remedy{Text: "unless this is on purpose", Statement: fmt.Sprintf("alter table %s set (%s)", c.qualified("events"), list)})
 	}
+	if len(c.findings) == before {
+		c.ok(check, "functions, triggers, indexes and storage parameters are as the migrations created them")
+	}
+	return nil
+}
+
+// checkExposures checks that no untrusted role can put code into the outbox.
+func (c *checker) checkExposures(ctx context.Context, check string) error {
+	exposures, err := sql.FindExposures(ctx, c.conn, c.opts.Schema)
+	if len(exposures) > 0 {
+		e := sql.JoinExposures(exposures)
+		c.warn(check, e.Text, advise(e.Remedy))
+	} else if err == nil {
+		c.ok(check, "none may put code into the outbox")
+	}
+	return err
+}
+
+// checkSchemaCreators checks that no untrusted role may create schemas. If an outbox is dropped, such a role could create a schema with the
+// same name while a relay still uses it.
+func (c *checker) checkSchemaCreators(ctx context.Context, check string) error {
+	found, err := query[sql.Exposure](ctx, c, c.statements.DoctorSchemaCreators)
+	if len(found) > 0 {
+		e := sql.JoinExposures(found)
+		c.warn(check, e.Text+", and so could replace this one if you drop or rename it while a relay runs",
+			setup.Remedy{Text: "stop the relays before you do that; or as the owner of the database", Statement: e.Remedy})
+	} else if err == nil {
+		c.ok(check, "only trusted roles may create schemas")
+	}
+	return err
+}
+
+// checkSetup runs the checks of package setup.
+func (c *checker) checkSetup(ctx context.Context, _ string) error {
+	relays, _ := admin.ConnectedRelays(ctx, c.conn, c.opts.Schema) // checkEvents reports the error
+	found, err := readSetup(ctx, c.conn, c.opts.Schema, relays, c.opts.ListenConfig != nil && c.version <= sql.Version())
+	c.findings = append(c.findings, found...)
+	return err
+}
+
+func (c *checker) checkSequencePosition(ctx context.Context, _ string) error {
+	f, err := setup.CheckSequence(ctx, c.conn, c.opts.Schema)
+	if err == nil {
+		c.findings = append(c.findings, f)
+	}
+	return err
 }

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/outbox-relay/outbox-relay/internal/setup"
@@ -39,8 +38,7 @@ func TestSequenceThatWentBack(t *testing.T) {
 		env.exec("truncate outbox.events", fmt.Sprintf(insert, state, 30_000), "analyze outbox.events")
 		run(setup.OK)
 		env.exec("alter sequence outbox.events_sequence_seq restart", fmt.Sprintf(insert, published, 2000))
-		_, cure, _ := strings.Cut(run(setup.Failure).Remedy, ": ")
-		env.exec(cure)
+		env.exec(run(setup.Failure).Remedy.Statement)
 		run(setup.OK)
 	}
 }

@@ -46,8 +46,8 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 		},
 		{"no right to delete", "revoke delete on outbox.events from $relay", "grants", setup.Failure, "delete on table outbox.events", "grant delete", false},
 		{"a sequence that caches", "alter sequence outbox.events_sequence_seq cache 50", "sequence", setup.Warning, "takes 50 numbers at a time", "cache 1", false},
-		{"a trigger that is disabled", "alter table outbox.events disable trigger events_notify", setup.TriggerCheck, setup.Failure, "is disabled", "enable trigger", false},
-		{"no counter", "drop sequence outbox.commits", setup.TriggerCheck, setup.Failure, "commits\" is missing", "create it again", false},
+		{"a trigger that is disabled", "alter table outbox.events disable trigger events_notify", "notify trigger", setup.Failure, "is disabled", "enable trigger", false},
+		{"no counter", "drop sequence outbox.commits", "notify trigger", setup.Failure, "commits\" is missing", "create it again", false},
 		{"a default changed", "alter table outbox.events alter redeliveries set default 0", "sequence", setup.Warning, "redeliveries", "set default", false},
 		{"a table renamed", "alter table outbox.events rename to old", "table events", setup.Failure, "there is no table", "rename it back", true},
 		{
@@ -77,7 +77,7 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 					if f.Level != setup.OK {
 						t.Errorf("besides: %+v", f)
 					}
-				case f.Level != test.level || f.StopsAllEvents != test.blocks || !strings.Contains(f.Text, test.text) || !strings.Contains(f.Remedy, test.do):
+				case f.Level != test.level || f.StopsAllEvents != test.blocks || !strings.Contains(f.Text, test.text) || !strings.Contains(f.Remedy.String(), test.do):
 					t.Errorf("got %+v, want %+v", f, test)
 				}
 			}

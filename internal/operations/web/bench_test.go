@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -34,7 +35,7 @@ func BenchmarkMillion(b *testing.B) {
 		b.Fatal(err)
 	}
 	handler, err := web.New(web.Options{
-		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []web.Problem { return nil },
+		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
 	if err != nil {
 		b.Fatal(err)

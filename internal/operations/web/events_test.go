@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 func TestEvents(t *testing.T) {
@@ -123,7 +124,7 @@ func TestLockedTable(t *testing.T) {
 	var reads atomic.Int32
 	others := p.open("", func(o *web.Options) {
 		o.OperatorToken, o.ViewerToken, o.ReadTimeout = "", "", readTimeout
-		o.FindConnectionProblems = func(string) []web.Problem { reads.Add(1); return nil }
+		o.FindConnectionProblems = func(string) []setup.Finding { reads.Add(1); return nil }
 	})
 	before := reads.Load()
 	for range 8 {

@@ -18,7 +18,7 @@ var functions = template.FuncMap{
 	"eventsURL": eventsURL,
 	"forOutbox": admin.AddOutboxFlag,
 	"lag":       admin.ToRoundedDuration,
-	"nextDue":   formatNextDue,
+	"link":      func(check string) *link { return links[check] },
 	"number":    formatNumber,
 	"outboxURL": outboxURL,
 	"short":     shorten,
@@ -48,21 +48,6 @@ func formatTime(at any) string {
 		return admin.FormatTime(at)
 	}
 	return "?"
-}
-
-// formatNextDue returns when the next event is due, such as "in 12s". seconds is the time until then, and nil if there is no such event.
-func formatNextDue(seconds *float64) string {
-	if seconds == nil {
-		return "none"
-	}
-	switch due := event.ToDuration(*seconds); {
-	case due > 0:
-		return "in " + admin.FormatDuration(due)
-	case due > -event.LateThreshold: // the relay is about to claim it
-		return "now"
-	default:
-		return "was due " + admin.FormatDuration(-due) + " ago"
-	}
 }
 
 // formatNumber adds a comma after every third digit, as in 84,201. It takes any type of integer.

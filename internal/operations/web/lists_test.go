@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -21,7 +21,7 @@ func TestHeld(t *testing.T) {
 	b.get("held")
 	b.want(200, "order 1", ids[0], `data-label="Waiting events">1<`)
 	b.get("./")
-	b.want(200, "2 events will not be tried again (DEAD)", "1 ordering key waits for a DEAD event")
+	b.want(200, "2 events will not be tried again (DEAD)", "wait for a FAILED or DEAD one in 1 ordering key")
 }
 
 // TestOutage checks that the overview says what is wrong even if the database does not answer.
@@ -30,10 +30,10 @@ func TestOutage(t *testing.T) {
 	p := newTestPage(t)
 	b := p.open("", nil).signIn(viewerToken)
 	b.want(200, "All is well", "connected")
-	p.problems = []web.Problem{{Text: "RabbitMQ takes no events", Remedy: "connection refused", IsSevere: true, IsBrokerOutage: true}}
+	p.problems = doctor.JudgeConnections("", "connection refused", "")
 	stacktest.Eventually(t, "the database answers within outageTimeout", func() bool {
 		b.get("./")
-		return !strings.Contains(b.text, "The outbox can&#39;t be read")
+		return !strings.Contains(b.text, "the outbox can&#39;t be read")
 	})
 	b.want(200, "RabbitMQ takes no events", "connection refused", "not available")
 	p.problems = nil
@@ -42,16 +42,16 @@ func TestOutage(t *testing.T) {
 	b.want(200, "trigger events_notify is disabled")
 	p.exec("alter table outbox.events rename to gone")
 	b.get("./")
-	b.want(200, "The outbox can&#39;t be read")
-	p.problems = []web.Problem{{Text: "RabbitMQ takes no events", IsSevere: true, IsBrokerOutage: true}}
+	b.want(200, "the outbox can&#39;t be read")
+	p.problems = doctor.JudgeConnections("", "connection refused", "")
 	b.get("./")
-	b.want(200, "RabbitMQ takes no events", "The outbox can&#39;t be read")
+	b.want(200, "RabbitMQ takes no events", "the outbox can&#39;t be read")
 	p.problems = nil
 	b.get("events")
 	b.want(503, "outbox-relay migrate")
 	p.db.Close()
 	b.get("./")
-	b.want(200, "The outbox can&#39;t be read", "closed pool")
+	b.want(200, "the outbox can&#39;t be read", "closed pool")
 }
 
 // TestStuckQueue does what a person on call does when a queue was not bound: look at the overview, see the cause, and redeliver all events.

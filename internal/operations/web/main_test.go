@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -31,7 +32,7 @@ const (
 type testPage struct {
 	t        testing.TB
 	db       *pgxpool.Pool
-	problems []web.Problem // what Options.FindConnectionProblems returns
+	problems []setup.Finding // what Options.FindConnectionProblems returns
 }
 
 func newTestPage(t testing.TB) *testPage {
@@ -115,7 +116,7 @@ func (p *testPage) open(path string, change func(*web.Options)) *browser {
 	b := &browser{t: p.t}
 	o := web.Options{
 		DB: p.db, Schema: "outbox", OperatorToken: operatorToken, ViewerToken: viewerToken, Loopback: true, ReadTimeout: stacktest.Timeout,
-		FindConnectionProblems: func(string) []web.Problem { return p.problems }, Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
+		FindConnectionProblems: func(string) []setup.Finding { return p.problems }, Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
 	}
 	if change != nil {
 		change(&o)

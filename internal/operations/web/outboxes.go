@@ -5,6 +5,8 @@ import (
 	"net/url"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // outboxPrefix is the pattern of the path below which each of many outboxes has its views.
@@ -20,15 +22,15 @@ func outboxURL(name string) string {
 
 // outboxesData is the data of the list of outboxes.
 type outboxesData struct {
-	Outboxes     []admin.Summary // the worst first
+	Outboxes     []doctor.Summary // the worst first
 	WithProblems int
 }
 
 // outboxes returns the data for the list of outboxes.
 func (s *server) outboxes(r *http.Request) (any, error) {
-	data := &outboxesData{Outboxes: s.opts.Outboxes.Summarize(r.Context())}
+	data := &outboxesData{Outboxes: doctor.Summarize(s.opts.Outboxes.Read(r.Context()))}
 	for _, o := range data.Outboxes {
-		if o.State != admin.OK {
+		if o.State != setup.OK {
 			data.WithProblems++
 		}
 	}

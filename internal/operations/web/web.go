@@ -22,6 +22,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -37,7 +38,7 @@ type Options struct {
 	ReadTimeout time.Duration
 	// FindConnectionProblems returns the current problems of the relay's connections to PostgreSQL and RabbitMQ. It must be safe for
 	// concurrent use. outbox is the name of one of many outboxes, or empty.
-	FindConnectionProblems func(outbox string) []Problem
+	FindConnectionProblems func(outbox string) []setup.Finding
 	Logger                 *slog.Logger
 
 	Outboxes *admin.Directory // replaces DB and Schema if the relay has many outboxes; otherwise nil
