@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,7 +15,7 @@ import (
 
 // FailureGroup describes events that failed for the same cause.
 type FailureGroup struct {
-	Cause   string       // the error; "…" stands for a part that differs between the events, such as an id
+	Cause   string       // the error, or the most frequent one of several
 	Outcome string       // outcome in the last entry of the events' timelines, such as returned; "none" if the timelines are empty
 	Status  event.Status // FAILED, DEAD, or PENDING for events that RabbitMQ did not accept and that will be sent again
 	Events  int          // number of events in this group, of those that Failures has read
@@ -37,10 +36,9 @@ const (
 	maxErrors = 1000
 	// maxErrorLength is the length in bytes to which Failures shortens errors. Longer errors would make the filters too long for a URL.
 	maxErrorLength = 500
-	// maxSimilarErrors is the maximum number of errors that get their own groups although they differ only in a name or a number. For example,
-	// if no queue is bound for three types of events, there are three errors, and each needs its own remedy. If there are more than
-	// maxSimilarErrors, the names probably contain ids, and one group contains all these errors.
-	maxSimilarErrors = 5
+	// maxSeparateErrors is the maximum number of errors with the same status and outcome that get their own groups. For example, if no queue
+	// is bound for three types of events, each needs its own binding. If there are more errors, they probably contain ids.
+	maxSeparateErrors = 5
 )
 
 // Failures returns up to limit groups of failed events, the largest first. The Filter of a group selects exactly its events, unless
@@ -51,115 +49,75 @@ func (o *Outbox) Failures(ctx context.Context, limit int) ([]FailureGroup, error
 	if err != nil {
 		return nil, fmt.Errorf("reading failed events: %w", o.explain(ctx, err))
 	}
-	isTruncated := len(groups) == maxErrors
-	groups = mergeOverlapping(mergeSimilar(groups))
-	slices.SortStableFunc(groups, func(a, b *mergeableGroup) int { return cmp.Compare(b.Events, a.Events) })
-	result := make([]FailureGroup, 0, limit)
-	for _, g := range groups[:min(len(groups), limit)] {
-		g.Truncated = g.Truncated || isTruncated
-		g.Cause, g.Remedy = g.errors.String(), remedy(g.Outcome, g.Status, g.errors.String())
-		g.Filter = FilterParams{Status: []string{string(g.Status)}, Outcome: g.Outcome, Error: g.errors.commonText()}
-		result = append(result, g.FailureGroup)
+	byOutcome := map[string][]FailureGroup{}
+	for _, g := range groups {
+		g.Truncated = g.Truncated || len(groups) == maxErrors
+		key := string(g.Status) + " " + g.Outcome
+		byOutcome[key] = append(byOutcome[key], g)
 	}
-	return result, nil
-}
-
-// mergeableGroup is a FailureGroup that other groups can be merged into.
-type mergeableGroup struct {
-	FailureGroup
-	errors errorSet
+	result := []FailureGroup{}
+	for _, similar := range byOutcome {
+		if len(similar) > maxSeparateErrors || overlap(similar) {
+			similar = []FailureGroup{merge(similar)}
+		}
+		result = append(result, similar...)
+	}
+	slices.SortFunc(result, func(a, b FailureGroup) int {
+		return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(a.Example.Sequence, b.Example.Sequence))
+	})
+	return result[:min(len(result), limit)], nil
 }
 
 // scanFailures reads a row of sql/statement/count_failures.sql. All events of the row have the same error.
-func scanFailures(row pgx.CollectableRow) (*mergeableGroup, error) {
+func scanFailures(row pgx.CollectableRow) (FailureGroup, error) {
 	r, err := pgx.RowToStructByName[struct {
 		Event
 		Events         int
 		Truncated      bool
 		Oldest, Newest time.Time
 	}](row)
-	g := &mergeableGroup{FailureGroup: FailureGroup{
-		Events: r.Events, Truncated: r.Truncated, OldestCreatedAt: r.Oldest, NewestCreatedAt: r.Newest, Example: r.Event,
-	}}
-	g.Status, g.Outcome = g.Example.Status, noOutcome
-	if g.Example.Outcome != nil {
-		g.Outcome = *g.Example.Outcome
+	outcome, text := noOutcome, ""
+	if r.Outcome != nil {
+		outcome = *r.Outcome
 	}
-	text := ""
-	if g.Example.LastError != nil {
-		text = strings.ToValidUTF8((*g.Example.LastError)[:min(len(*g.Example.LastError), maxErrorLength)], "")
+	if r.LastError != nil {
+		text = strings.ToValidUTF8((*r.LastError)[:min(len(*r.LastError), maxErrorLength)], "")
 	}
-	g.errors = newErrorSet(text)
-	return g, err
+	return FailureGroup{
+		Cause: cmp.Or(text, "the error was not saved"), Outcome: outcome, Status: r.Status, Events: r.Events,
+		Truncated: r.Truncated, OldestCreatedAt: r.Oldest, NewestCreatedAt: r.Newest, Example: r.Event,
+		Filter: FilterParams{Status: []string{string(r.Status)}, Outcome: outcome, Error: strings.TrimSpace(text)},
+		Remedy: remedy(outcome, r.Status, text),
+	}, err
 }
 
-// merge adds the events of another group with the same status and outcome.
-func (g *mergeableGroup) merge(other *mergeableGroup) {
-	g.Events += other.Events
-	g.Truncated = g.Truncated || other.Truncated
-	if other.OldestCreatedAt.Before(g.OldestCreatedAt) {
-		g.OldestCreatedAt, g.Example = other.OldestCreatedAt, other.Example
-	}
-	if other.NewestCreatedAt.After(g.NewestCreatedAt) {
-		g.NewestCreatedAt = other.NewestCreatedAt
-	}
-	g.errors.add(&other.errors)
-}
-
-// variablePart matches the parts of an error that may differ between events with the same cause: words that contain a digit, such as ids,
-// and quoted names, except the name of an exchange.
-var variablePart = regexp.MustCompile(`(exchange "[^"]*")|"[^"]*"|[\pL\d_-]*\d[\pL\d_-]*`)
-
-// mergeSimilar merges groups whose errors differ only in variable parts, if there are more than maxSimilarErrors such groups.
-func mergeSimilar(groups []*mergeableGroup) []*mergeableGroup {
-	type pattern struct {
-		status  event.Status
-		outcome string
-		error   string // the error with "…" instead of its variable parts
-	}
-	patterns, groupCounts := make([]pattern, len(groups)), map[pattern]int{}
-	for i, g := range groups {
-		patterns[i] = pattern{g.Status, g.Outcome, variablePart.ReplaceAllString(g.errors.prefix, "$1…")}
-		groupCounts[patterns[i]]++
-	}
-	var merged []*mergeableGroup
-	first := map[pattern]*mergeableGroup{}
-	for i, g := range groups {
-		switch p := patterns[i]; {
-		case groupCounts[p] <= maxSimilarErrors:
-			merged = append(merged, g)
-		case first[p] == nil:
-			first[p], merged = g, append(merged, g)
-		default:
-			first[p].merge(g)
-		}
-	}
-	return merged
-}
-
-// mergeOverlapping merges groups until the filter of each group selects no events of another group. For example, it merges two groups whose
-// errors differ only in the case of letters, because the filter ignores the case.
-func mergeOverlapping(groups []*mergeableGroup) []*mergeableGroup {
-	for i := 0; i < len(groups); {
-		g, oldCount := groups[i], len(groups)
-		text := g.errors.commonText()
-		groups = slices.DeleteFunc(groups, func(other *mergeableGroup) bool {
-			if other == g || other.Status != g.Status || other.Outcome != g.Outcome || !other.errors.anyContains(text) {
-				return false
+// overlap reports whether the filter of one group would also select the events of another.
+func overlap(groups []FailureGroup) bool {
+	for i, a := range groups {
+		for j, b := range groups {
+			if i != j && strings.Contains(strings.ToLower(a.Filter.Error), strings.ToLower(b.Filter.Error)) {
+				return true
 			}
-			g.merge(other)
-			return true
-		})
-		if i++; len(groups) < oldCount {
-			i = 0 // the filter of g may match more events now, so compare all groups again
 		}
 	}
-	return groups
+	return false
 }
 
-// plainDestination finds the exchange and the routing key in an error of the relay. It matches only names that are safe in a shell command,
-// because operators copy the command that remedy returns.
-var plainDestination = regexp.MustCompile(`exchange "([\w.-]+)" with routing key "([\w.-]+)"`)
+// merge returns one group for all groups of a status and an outcome. The first one must be the largest.
+func merge(groups []FailureGroup) FailureGroup {
+	g := groups[0]
+	g.Cause, g.Filter.Error = "different errors, such as: "+g.Cause, ""
+	for _, other := range groups[1:] {
+		g.Events += other.Events
+		if other.OldestCreatedAt.Before(g.OldestCreatedAt) {
+			g.OldestCreatedAt, g.Example = other.OldestCreatedAt, other.Example
+		}
+		if other.NewestCreatedAt.After(g.NewestCreatedAt) {
+			g.NewestCreatedAt = other.NewestCreatedAt
+		}
+	}
+	return g
+}
 
 // remedy returns a text that says what an operator can do about events with the given last outcome, status and error.
 func remedy(outcome string, status event.Status, lastError string) string {
@@ -175,16 +133,10 @@ func remedy(outcome string, status event.Status, lastError string) string {
 		return "These events can't be sent as they are. Insert corrected events, and discard these; or if the error names a setting, " +
 			"raise it and redeliver them."
 	case event.Returned.String():
+		firstStep = "Start the consumer that declares the queue, or bind a queue to this exchange with this routing key."
 		if strings.HasPrefix(lastError, "there is no queue") { // it was sent directly to a queue, so no binding is missing
 			firstStep = "Start the consumer that declares the queue, or create the queue."
-			break
 		}
-		exchange, routingKey := "EXCHANGE", "KEY"
-		if match := plainDestination.FindStringSubmatch(lastError); match != nil {
-			exchange, routingKey = match[1], match[2]
-		}
-		firstStep = fmt.Sprintf("Start the consumer that declares the queue, or bind a queue in RabbitMQ: rabbitmqadmin declare binding source=%s "+
-			"destination=QUEUE routing_key=%s.", exchange, routingKey)
 	case event.ClosedChannel.String():
 		firstStep = "Create the exchange, or give the relay's user the permission that the error names."
 	case "taken_over":

@@ -131,7 +131,7 @@ func TestLockedTable(t *testing.T) {
 		requests.Go(func() {
 			browser := &browser{t: t, client: others.client, url: others.url}
 			browser.get("./")
-			browser.want(200, "The outbox can&#39;t be read", "Perhaps a migration locks the table")
+			browser.want(200, "the outbox can&#39;t be read", "a session holds a lock")
 		})
 	}
 	requests.Wait()

@@ -74,6 +74,7 @@ func TestManyOutboxes(t *testing.T) {
 
 	b.get("../locked/")
 	b.want(200, "table events is locked by pid")
+	p.exec("insert into fine.owner (term, instance) select 1, 'test/1' from setval('fine.heartbeat', 1e15::bigint)")
 	b.get("../fine/")
 	b.want(200, "All is well")
 	b.get("events/" + id)

@@ -67,11 +67,13 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	return &data
 }
 
-// readStatus reads the status of the outbox. It does not wait for a lock, because the open overviews of two locked outboxes would occupy both
-// connections that the page has for the whole database.
+// readStatus reads the status of the outbox. If it is one of many, readStatus does not wait for a lock, because the open overviews of two
+// locked outboxes would occupy both connections that the page has for the whole database.
 func (s *server) readStatus(ctx context.Context) (*doctor.Status, error) {
-	if err := admin.CheckNotLocked(ctx, s.opts.DB, s.opts.Schema); err != nil {
-		return nil, err
+	if s.opts.Outboxes != nil {
+		if err := admin.CheckNotLocked(ctx, s.opts.DB, s.opts.Schema); err != nil {
+			return nil, err
+		}
 	}
 	return doctor.ReadStatus(ctx, s.opts.DB, s.opts.Schema, s.name)
 }
