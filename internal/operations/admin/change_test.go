@@ -322,6 +322,23 @@ func TestRedeliveryToOneQueue(t *testing.T) {
 	}
 }
 
+// A rate protects RabbitMQ and the consumers, which the outboxes may share.
+func TestOutboxesShareTheRate(t *testing.T) {
+	t.Parallel()
+	first, second := newBench(t), newBench(t)
+	first.event("DEAD")
+	second.event("DEAD")
+	change := byFilter("redeliver", withStatus(event.Dead))
+	change.Rate = 1e-6
+	first.applyTo(change, first.preview(change).Selection, nil)
+	selection := second.preview(change).Selection
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond) // ends a wait of days
+	defer cancel()
+	if r, err := second.Apply(ctx, change, selection, func(Result) {}); r.Changed != 0 || !errors.Is(err, errStopped) {
+		t.Errorf("%+v, %v; want the second outbox to wait", r, err)
+	}
+}
+
 func TestVeryLowRate(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

@@ -101,7 +101,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 	}
 	id, err := withOne(ctx, &c.OutboxFlags, c.enqueue)
 	if err != nil {
-		return c.explainError(err)
+		return err
 	}
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(map[string]string{"id": id})
@@ -128,12 +128,16 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn, o *outbox)
 	if err != nil {
 		return "", err
 	}
-	return sql.QueryOne(ctx, conn, statements.Enqueue, pgx.StrictNamedArgs{
+	id, err = sql.QueryOne(ctx, conn, statements.Enqueue, pgx.StrictNamedArgs{
 		"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
 		"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),
 		"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
 		"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
 	}, pgx.RowTo[string])
+	if err != nil {
+		return "", c.explainError(err)
+	}
+	return id, nil
 }
 
 // encodeObject returns members as a JSON object, or nil if there are none.
@@ -188,7 +192,7 @@ func (c *EnqueueCommand) explainError(err error) error {
 	case "23505": // unique_violation
 		return fmt.Errorf("an event with the id %s is already in the outbox", c.ID)
 	case "3F000", "42P01", "42883": // invalid_schema_name, undefined_table, undefined_function
-		return fmt.Errorf("schema %q has no outbox, or an older one: run `outbox-relay migrate` (with the same --schema)", c.Schema)
+		return &sql.SchemaError{Schema: c.ChosenSchema}
 	case "22P02", "22P05", "22021": // invalid_text_representation, untranslatable_character, character_not_in_repertoire
 		return fmt.Errorf("PostgreSQL refuses the text of the event: %s %s", pgErr.Message, pgErr.Detail)
 	}

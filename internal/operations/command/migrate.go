@@ -58,26 +58,18 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		migrators[o] = &sql.Migrator{Schema: o.schema, Progress: func(line string) { p.print(o, line) }}
 	}
 	for pending, wait := outboxes, sql.MigrationRetryInterval; ; wait = min(2*wait, maxRoundInterval) {
-		isLocked := forEach(ctx, pending, func(ctx context.Context, conn *pgx.Conn, o *outbox) (bool, error) {
-			err := tryMigration(ctx, conn, o, migrators[o])
-			if errors.Is(err, sql.ErrLocked) {
-				return true, nil
+		forEach(ctx, pending, func(ctx context.Context, conn *pgx.Conn, o *outbox) (_ struct{}, err error) {
+			if err = tryMigration(ctx, conn, o, migrators[o]); !errors.Is(err, sql.ErrLocked) {
+				p.done.Add(1)
 			}
-			p.done.Add(1)
-			return false, err
+			return struct{}{}, err
 		})
-		var locked []*outbox
-		for i, o := range pending {
-			if isLocked[i] {
-				locked = append(locked, o)
-			}
-		}
-		if pending = locked; len(pending) == 0 {
+		pending = slices.DeleteFunc(slices.Clone(pending), func(o *outbox) bool { return !errors.Is(o.err, sql.ErrLocked) })
+		if len(pending) == 0 || !sleep(ctx, wait) {
 			break
 		}
-		select {
-		case <-ctx.Done(): // the next round fails
-		case <-time.After(wait):
+		for _, o := range pending {
+			o.err = nil
 		}
 	}
 	outboxes = slices.DeleteFunc(outboxes, func(o *outbox) bool { return errors.Is(o.err, errSchemaDropped) })
@@ -87,6 +79,16 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		fmt.Fprintln(env.Stdout, formatOutboxCount(len(outboxes))+" up to date")
 	}
 	return err
+}
+
+// sleep waits for d, and reports whether it has done so before ctx was done.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
 }
 
 // ownerRemedy is the remedy if a migration lacks a privilege.

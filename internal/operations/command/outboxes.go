@@ -61,7 +61,8 @@ func (f *OutboxFlags) findOutboxes(ctx context.Context) ([]*outbox, error) {
 			outboxes = append(outboxes, pattern)
 		}
 		for _, schema := range schemas {
-			if sql.Matches(f.ChosenSchema, schema) && f.FindOwner(pattern.entry.Database, schema).Name == pattern.entry.Name {
+			owner := f.FindOwner(pattern.entry.Database, schema)
+			if owner != nil && owner.Name == pattern.entry.Name && sql.Matches(f.ChosenSchema, schema) {
 				o := *pattern
 				o.name, o.schema = o.entry.OutboxName(schema), schema
 				outboxes = append(outboxes, &o)
