@@ -94,7 +94,7 @@ func run(ctx context.Context, args []string, lookupEnv func(string) (string, boo
 		if isRelay {
 			env.Log.Error("failed", "error", err)
 		} else {
-			fmt.Fprintf(stderr, "outbox-relay: %s\n", command.DescribeError(parsed, err))
+			fmt.Fprintf(stderr, "outbox-relay: %s\n", err)
 		}
 		return exitFailed
 	}

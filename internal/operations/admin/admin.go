@@ -20,6 +20,8 @@ import (
 
 // Outbox gives operators access to the events of one schema. Several goroutines may use it if its database allows that, as a pool does.
 type Outbox struct {
+	Name string // the value of --outbox in suggested commands; empty if they need none
+
 	db     sql.Database
 	sql    *sql.OperatorStatements
 	schema string

@@ -16,22 +16,21 @@ type EarlierEvent struct {
 }
 
 // describeWait returns a sentence that says for which earlier event this held event waits, and what an operator can do.
-func (d *Detail) describeWait() string {
+func (d *Detail) describeWait(outboxName string) string {
 	earlier := d.Earlier
 	if earlier == nil {
 		return fmt.Sprintf("%s: is the next of its ordering key, and will be sent as soon as the events in flight are confirmed", d.Status)
 	}
 	text := fmt.Sprintf("%s: waits for event %s, which has the same ordering key and is %s", d.Status, earlier.ID, earlier.Status)
 	if len(d.Pauses) > 0 && earlier.Status != event.Dead {
-		return text + "; " + d.describePauses()
+		return text + "; " + d.describePauses(outboxName)
 	}
+	redeliver, discard := suggestChange("redeliver", earlier.ID, outboxName), suggestChange("discard", earlier.ID, outboxName)
 	switch earlier.Status {
 	case event.Failed:
-		return fmt.Sprintf("%s. That one will be tried again by itself. To try it at once: outbox-relay redeliver %s --reason WHY",
-			text, earlier.ID)
+		return text + ". That one will be tried again by itself. To try it at once: " + redeliver
 	case event.Dead:
-		return fmt.Sprintf("%s. Fix the cause, then: outbox-relay redeliver %s --reason WHY (or give that one up: "+
-			"outbox-relay discard %s --reason WHY)", text, earlier.ID, earlier.ID)
+		return fmt.Sprintf("%s. Fix the cause, then: %s (or give that one up: %s)", text, redeliver, discard)
 	}
 	return text
 }

@@ -6,15 +6,17 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
-// Some texts get the flag twice. A flag within the quoted name would end the quotes, so that a shell would run a part of the name.
+// Operators copy the commands, and a tenant may choose the name of its schema.
 func TestOutboxFlagKeepsNamesQuoted(t *testing.T) {
 	t.Parallel()
-	const name = `it's "outbox-relay list ;id;`
-	const want = `"a \" outbox-relay list": outbox-relay show --outbox='it'\''s "outbox-relay list ;id;' ID`
-	text := `"a \" outbox-relay list": outbox-relay show ID`
-	for range 2 {
-		if text = admin.AddOutboxFlag(text, name); text != want {
-			t.Errorf("got %s, want %s", text, want)
+	for name, want := range map[string]string{
+		"":          "outbox-relay show ID --output json",
+		"a.b":       "outbox-relay show --outbox a.b ID --output json",
+		"-x":        "outbox-relay show --outbox='-x' ID --output json",
+		`it's ;id;`: `outbox-relay show --outbox='it'\''s ;id;' ID --output json`,
+	} {
+		if got := admin.AddOutboxFlag("outbox-relay show ID --output json", name); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }

@@ -146,10 +146,10 @@ func (d *Detail) readPauses(ctx context.Context, o *Outbox) error {
 }
 
 // describePauses returns a text about each of d.Pauses, and how to end it.
-func (d *Detail) describePauses() string {
+func (d *Detail) describePauses(outboxName string) string {
 	texts := make([]string, len(d.Pauses))
 	for i, p := range d.Pauses {
-		texts[i] = fmt.Sprintf("%s (to end the pause: %s)", p.Describe(), p.ResumeCommand())
+		texts[i] = fmt.Sprintf("%s (to end the pause: %s)", p.Describe(), AddOutboxFlag(p.ResumeCommand(), outboxName))
 	}
 	return strings.Join(texts, ", and ")
 }

@@ -130,7 +130,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if err := d.readPauses(ctx, o); err != nil {
 		return nil, err
 	}
-	d.WhatNext, d.Delay = d.describeNextStep(), d.measureDelay()
+	d.WhatNext, d.Delay = d.describeNextStep(o.Name), d.measureDelay()
 	return &d, nil
 }
 
@@ -148,31 +148,37 @@ func (d *Detail) DescribeMandatory() string {
 // plainName matches names that are safe in a shell command, because operators copy the commands that describeNextStep returns.
 var plainName = regexp.MustCompile(`^[\w.:/-]+$`)
 
+// suggestChange returns the command that redelivers or discards an event of an outbox.
+func suggestChange(action string, id uuid.UUID, outboxName string) string {
+	return AddOutboxFlag(fmt.Sprintf("outbox-relay %s %s --reason WHY", action, id), outboxName)
+}
+
 // describeNextStep returns a sentence that says what will happen to the event, and what an operator can do.
-func (d *Detail) describeNextStep() string {
-	redeliver := "outbox-relay redeliver"
+func (d *Detail) describeNextStep(outboxName string) string {
+	action := "redeliver"
 	if d.Queue != nil && plainName.MatchString(*d.Queue) {
-		redeliver += " --queue=" + *d.Queue
+		action += " --queue=" + *d.Queue
 	} else if d.Queue != nil {
-		redeliver += " --queue=QUEUE"
+		action += " --queue=QUEUE"
 	}
+	redeliver, discard := suggestChange(action, d.ID, outboxName), suggestChange("discard", d.ID, outboxName)
 	if len(d.Pauses) > 0 && d.Earlier == nil {
-		return fmt.Sprintf("%s: is not sent, because %s", d.Status, d.describePauses())
+		return fmt.Sprintf("%s: is not sent, because %s", d.Status, d.describePauses(outboxName))
 	}
 	if d.IsHeld() && d.Status == event.Pending {
-		return d.describeWait()
+		return d.describeWait(outboxName)
 	}
 	switch d.Status {
 	case event.Pending:
 		if d.WaitsForDestination() {
-			return fmt.Sprintf("PENDING: will be sent when RabbitMQ accepts events of its type again; the relay tries one of them each second. "+
-				"To try this one at once: %s %s --reason WHY", redeliver, d.ID)
+			return "PENDING: will be sent when RabbitMQ accepts events of its type again; the relay tries one of them each second. " +
+				"To try this one at once: " + redeliver
 		}
 		if d.WaitsFor == "resume" {
 			return "PENDING: its pause has ended, and it will be sent after the paused events before it"
 		}
 		if d.AvailableAt == nil {
-			return fmt.Sprintf("PENDING, but its available_at is infinity, so it will not be sent by itself. To send it: %s %s --reason WHY", redeliver, d.ID)
+			return "PENDING, but its available_at is infinity, so it will not be sent by itself. To send it: " + redeliver
 		}
 		if wait := toRoundedDuration(d.DueIn); wait > 0 {
 			return fmt.Sprintf("PENDING: will be sent in %s", wait)
@@ -183,21 +189,20 @@ func (d *Detail) describeNextStep() string {
 		return "PENDING: will be sent as soon as a relay can"
 	case event.Publishing:
 		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it. " +
-			"To see the owner: outbox-relay status"
+			"To see the owner: " + AddOutboxFlag("outbox-relay status", outboxName)
 	case event.Published:
-		return fmt.Sprintf("PUBLISHED: nothing more happens. To send it again: %s %s --reason WHY", redeliver, d.ID)
+		return "PUBLISHED: nothing more happens. To send it again: " + redeliver
 	case event.Failed:
 		if wait := toRoundedDuration(d.DueIn); wait > 0 {
-			return fmt.Sprintf("FAILED: will be tried again by itself in %s. To try at once: %s %s --reason WHY", wait, redeliver, d.ID)
+			return fmt.Sprintf("FAILED: will be tried again by itself in %s. To try at once: %s", wait, redeliver)
 		}
 		return "FAILED: will be tried again as soon as a relay can"
 	case event.Dead:
 		if d.Outcome != nil && *d.Outcome == event.Unsendable.String() {
-			return fmt.Sprintf("DEAD: it can't be sent as it is, and another attempt would not help. If the error names a setting, raise it "+
-				"and redeliver the event. Otherwise insert a corrected event instead, then: outbox-relay discard %s --reason WHY", d.ID)
+			return "DEAD: it can't be sent as it is, and another attempt would not help. If the error names a setting, raise it " +
+				"and redeliver the event. Otherwise insert a corrected event instead, then: " + discard
 		}
-		return fmt.Sprintf("DEAD: will not be tried again. Fix the cause, then: %s %s --reason WHY (or give it up: "+
-			"outbox-relay discard %s --reason WHY)", redeliver, d.ID, d.ID)
+		return fmt.Sprintf("DEAD: will not be tried again. Fix the cause, then: %s (or give it up: %s)", redeliver, discard)
 	case event.Discarded:
 		return "DISCARDED: will not be sent, and will be deleted after the retention"
 	}

@@ -38,7 +38,6 @@ type Options struct {
 type server struct {
 	opts   Options
 	outbox *admin.Outbox
-	name   string // of the outbox, if it is one of many
 }
 
 // maxBodySize is the maximum size of a request's body in bytes. There is room for more than ten thousand ids.
@@ -148,7 +147,7 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 }
 
 func (s *server) status(r *http.Request) (any, error) {
-	return doctor.ReadStatus(r.Context(), s.opts.DB, s.opts.Schema, s.name)
+	return doctor.ReadStatus(r.Context(), s.opts.DB, s.opts.Schema, s.outbox.Name)
 }
 
 func (s *server) show(r *http.Request) (any, error) {
@@ -156,10 +155,5 @@ func (s *server) show(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, badRequest("the event's id must be a UUID")
 	}
-	d, err := s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
-	if err != nil {
-		return nil, err
-	}
-	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, s.name)
-	return d, nil
+	return s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
 }

@@ -46,9 +46,12 @@ func (s *server) chooseOutbox(names []string) (*server, error) {
 	if o.DB == nil {
 		return nil, &httpError{http.StatusServiceUnavailable, "the outbox is not served: " + o.DatabaseProblem}
 	}
-	chosen := &server{opts: s.opts, name: o.Name}
+	chosen := &server{opts: s.opts}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
 	var err error
-	chosen.outbox, err = admin.New(o.DB, o.Schema)
-	return chosen, err
+	if chosen.outbox, err = admin.New(o.DB, o.Schema); err != nil {
+		return nil, err
+	}
+	chosen.outbox.Name = o.Name
+	return chosen, nil
 }

@@ -10,15 +10,12 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/alecthomas/kong"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // CLI is the command line of outbox-relay.
@@ -110,14 +107,4 @@ func explainMissingPrivilege(err error, remedy string) error {
 func isMissingPrivilege(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && pgErr.Code == "42501" // insufficient_privilege
-}
-
-// DescribeError returns the text of a command's error. If --outbox was given, it is added to the commands that the text suggests.
-func DescribeError(parsed *kong.Context, err error) string {
-	for _, flag := range parsed.Flags() {
-		if name, ok := flag.Target.Interface().(*string); ok && flag.Name == "outbox" && !sql.IsPattern(orEmpty(name)) {
-			return admin.AddOutboxFlag(err.Error(), orEmpty(name))
-		}
-	}
-	return err.Error()
 }

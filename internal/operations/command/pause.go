@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
@@ -47,7 +46,7 @@ func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
 		}
 		text := change.Describe(result) + "\n"
 		if !c.IsMany || action == "resume" && len(result.Pauses) > 0 { // of many outboxes, only those that are still paused
-			text += admin.AddOutboxFlag(formatPauses(result.Pauses), o.name)
+			text += formatPauses(result.Pauses, o.name)
 		}
 		p.printResult(o, text)
 		return &result, nil
@@ -56,14 +55,13 @@ func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
 }
 
 // formatPauses returns lines that describe the pauses, and say how to end each.
-func formatPauses(pauses []admin.Pause) string {
+func formatPauses(pauses []admin.Pause, outboxName string) string {
 	if len(pauses) == 0 {
 		return "nothing is paused\n"
 	}
-	var b strings.Builder
-	b.WriteString("these pauses apply:\n")
+	text := "these pauses apply:\n"
 	for _, p := range pauses {
-		fmt.Fprintf(&b, "  %s\n    to end it: %s\n", p.Describe(), p.ResumeCommand())
+		text += fmt.Sprintf("  %s\n    to end it: %s\n", p.Describe(), admin.AddOutboxFlag(p.ResumeCommand(), outboxName))
 	}
-	return b.String()
+	return text
 }

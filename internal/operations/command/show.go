@@ -41,12 +41,12 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 		if err != nil {
 			return nil, err
 		}
+		a.Name = o.name
 		return a.Show(ctx, uuid.MustParse(c.ID), math.MaxInt64)
 	})
 	if err != nil {
 		return err
 	}
-	d.WhatNext = admin.AddOutboxFlag(d.WhatNext, orEmpty(c.Outbox))
 	if c.isJSON() {
 		return json.NewEncoder(env.Stdout).Encode(d)
 	}

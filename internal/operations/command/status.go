@@ -104,7 +104,7 @@ func printOutboxes(w io.Writer, outboxes []outboxStatus) error {
 	if more := len(outboxes) - maxStatusRows; more > 0 {
 		fmt.Fprintf(t, "and %d more, %d with problems; --output json lists all\n", more, max(withProblems-maxStatusRows, 0))
 	}
-	fmt.Fprintln(t, admin.AddOutboxFlag("\nto see all about one of them: outbox-relay status", outboxes[0].Name))
+	fmt.Fprintln(t, "\nto see all about one of them:", admin.AddOutboxFlag("outbox-relay status", outboxes[0].Name))
 	return t.Flush()
 }
 

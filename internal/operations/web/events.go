@@ -58,7 +58,7 @@ func (s *server) events(r *http.Request) (any, error) {
 	data.List, err = s.outbox.List(ctx, data.Filter, admin.PageRequest{After: q.Get("after"), Limit: eventsPerPage, OldestFirst: data.OldestFirst})
 	var paramErr *admin.ParamError
 	switch {
-	case errors.As(err, &paramErr), errors.Is(err, admin.ErrCursor):
+	case errors.As(err, &paramErr):
 		data.Problem = err.Error()
 	case err != nil && ctx.Err() != nil:
 		data.Problem = "This search takes too long, because it reads all PUBLISHED events. Choose other statuses, or a time, such as since 1h."

@@ -46,7 +46,7 @@ func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if o.DB == nil {
-		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, admin.AddOutboxFlag("The outbox is not served: "+o.DatabaseProblem, o.Name)})
+		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, "The outbox is not served: " + o.DatabaseProblem})
 		return
 	}
 	outbox, err := admin.New(o.DB, o.Schema)
@@ -54,6 +54,7 @@ func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 		s.renderError(w, r, err)
 		return
 	}
+	outbox.Name = o.Name
 	chosen := &server{opts: s.opts, name: o.Name, outbox: outbox, overviewReads: s.overviewReads}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
 	mux := http.NewServeMux()

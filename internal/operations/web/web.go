@@ -245,10 +245,10 @@ func (s *server) renderError(w http.ResponseWriter, r *http.Request, err error) 
 		code = pageErr.code
 	case errors.As(err, &notFoundErr):
 		code = http.StatusNotFound
-	case errors.As(err, &paramErr), errors.Is(err, admin.ErrCursor):
+	case errors.As(err, &paramErr):
 		code = http.StatusBadRequest
 	case errors.Is(err, context.DeadlineExceeded):
 		text = timeoutMessage + " If you search, choose statuses other than PUBLISHED, or a shorter time."
 	}
-	s.render(w, r, code, "error", admin.AddOutboxFlag(text, s.name))
+	s.render(w, r, code, "error", text)
 }
