@@ -5,4 +5,4 @@ e.id, e.sequence, e.status, e.waits_for, e.waits_on, e.event_type as type, e.agg
        case when e.waits_for in ('relay', 'time', 'schedule', 'capacity') and isfinite(e.available_at) and e.available_at < '9999-12-31'
             then e.available_at end as available_at,
        e.status in ('PENDING', 'FAILED') and {{template "is_paused.sql" .}} as is_paused,
-       e.published_at, e.timeline->-1->>'outcome' as outcome, e.last_error
+       e.published_at, e.timeline->-1->>'outcome' as outcome, left(e.last_error, 1000) as last_error

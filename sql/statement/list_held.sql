@@ -3,7 +3,7 @@
 --   @max_counted   maximum number of waiting events to count for each key
 --   @max_listed    maximum number of keys to return
 select e.ordering_key, e.id as event_id, e.status, coalesce(e.due_at, e.created_at) as since,
-       extract(epoch from clock_timestamp() - coalesce(e.due_at, e.created_at))::float8 as age, e.last_error,
-       {{template "count_waiting.sql" .}} as waiting_events
+       extract(epoch from clock_timestamp() - coalesce(e.due_at, e.created_at))::float8 as age,
+       left(e.last_error, 1000) as last_error, {{template "count_waiting.sql" .}} as waiting_events
 from (select * from ({{template "held_keys.sql" .}}) first where status in ('FAILED', 'DEAD') limit @max_listed) e
 order by e.ordering_key

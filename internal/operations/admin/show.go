@@ -104,8 +104,9 @@ func (e *NotFoundError) Error() string {
 // MaxServedPayload is the maxPayloadSize with which the relay's operations page and API call Show, because the relay's memory is limited.
 const MaxServedPayload = 4 << 20
 
-// Show returns one event. If its payload has more than maxPayloadSize bytes, only the payload's type and size are returned. Show
-// returns a *NotFoundError if the event does not exist.
+// Show returns one event. If its payload has more than maxPayloadSize bytes, only the payload's type and size are returned. Headers or
+// properties that are far too large to be sent are replaced by a JSON string that says so. Show returns a *NotFoundError if the event
+// does not exist.
 func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (*Detail, error) {
 	type eventRow struct {
 		Detail
@@ -113,6 +114,8 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 		PayloadSize  int
 		PayloadJSON  []byte
 		PayloadBytes []byte
+		// Not json.RawMessage, because pgx would parse it, and fail if it is nested too deeply.
+		HeadersJSON, PropertiesJSON []byte
 	}
 	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize, "max_counted": MaxCountedWaiting}
 	row, err := queryRow(ctx, o, o.sql.ShowEvent, args, pgx.RowToStructByNameLax[eventRow])
@@ -124,6 +127,10 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	}
 	d := row.Detail
 	d.Payload = Payload{Type: row.PayloadType, Size: row.PayloadSize, JSON: row.PayloadJSON, Bytes: row.PayloadBytes}
+	if d.Payload.JSON != nil && !json.Valid(d.Payload.JSON) { // see replaceIfTooDeep
+		d.Payload.JSON, d.Payload.Bytes = nil, d.Payload.JSON
+	}
+	d.Headers, d.Properties = replaceIfTooDeep(row.HeadersJSON), replaceIfTooDeep(row.PropertiesJSON)
 	if len(d.Timeline) > 0 {
 		d.DroppedEntries = d.Timeline[0].Number - 1
 	}
@@ -132,6 +139,14 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	}
 	d.WhatNext, d.Delay = d.describeNextStep(o.Name), d.measureDelay()
 	return &d, nil
+}
+
+// replaceIfTooDeep returns a JSON string instead of text if package json rejects it. Unlike PostgreSQL, it accepts only 10,000 levels.
+func replaceIfTooDeep(text []byte) json.RawMessage {
+	if text != nil && !json.Valid(text) {
+		return json.RawMessage(`"nested too deeply to be shown"`)
+	}
+	return text
 }
 
 // DescribeMandatory explains the column mandatory, or returns "" if it is null.

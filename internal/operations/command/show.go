@@ -1,9 +1,7 @@
 package command
 
 import (
-	"bytes"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -36,13 +34,17 @@ func (c *ShowCommand) AfterApply() error {
 
 // Run reads the event and prints it.
 func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
+	maxPayloadSize := int64(admin.MaxServedPayload)
+	if c.isJSON() {
+		maxPayloadSize = math.MaxInt64
+	}
 	d, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*admin.Detail, error) {
 		a, err := o.open(ctx, conn)
 		if err != nil {
 			return nil, err
 		}
 		a.Name = o.name
-		return a.Show(ctx, uuid.MustParse(c.ID), math.MaxInt64)
+		return a.Show(ctx, uuid.MustParse(c.ID), maxPayloadSize)
 	})
 	if err != nil {
 		return err
@@ -117,13 +119,10 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 		return err
 	}
 	printTimeline(w, d)
-	if len(d.Properties) > 0 {
-		fmt.Fprintf(w, "\nproperties\n%s\n", indentJSON(d.Properties))
+	for _, part := range d.MessageParts() {
+		printMessagePart(w, part)
 	}
-	if len(d.Headers) > 0 {
-		fmt.Fprintf(w, "\nheaders\n%s\n", indentJSON(d.Headers))
-	}
-	return printPayload(w, d)
+	return nil
 }
 
 // printDelay prints how long it took to publish the event, and why it was late.
@@ -172,33 +171,15 @@ func printTimeline(w io.Writer, d *admin.Detail) {
 	}
 }
 
-// printPayload prints the payload as indented JSON or as a hex dump.
-func printPayload(w io.Writer, d *admin.Detail) error {
-	p := &d.Payload
-	contentType := ""
-	if d.ContentType != nil {
-		contentType = ", " + replaceControls(*d.ContentType)
+// printMessagePart prints the properties, the headers or the payload.
+func printMessagePart(w io.Writer, part admin.MessagePart) {
+	if part.Note != "" {
+		part.Name += " (" + replaceControls(part.Note) + ")"
 	}
-	fmt.Fprintf(w, "\npayload (%s, %d bytes%s)\n", p.Type, p.Size, contentType)
-	text := hex.Dump(p.Bytes)
-	if p.JSON != nil {
-		text = indentJSON(p.JSON) + "\n"
+	fmt.Fprintf(w, "\n%s\n", part.Name)
+	for line := range strings.Lines(part.Text) {
+		fmt.Fprintf(w, "  %s\n", replaceControls(strings.TrimSuffix(line, "\n")))
 	}
-	_, err := fmt.Fprint(w, text)
-	return err
-}
-
-// indentJSON adds line breaks and indentation. It changes neither the numbers nor the order of the keys.
-func indentJSON(text json.RawMessage) string {
-	var b bytes.Buffer
-	if err := json.Indent(&b, text, "  ", "  "); err != nil {
-		return "  " + replaceControls(string(text))
-	}
-	lines := strings.Split("  "+b.String(), "\n")
-	for i := range lines {
-		lines[i] = replaceControls(lines[i])
-	}
-	return strings.Join(lines, "\n")
 }
 
 // formatOptional returns *value, or ifNil if value is nil, or ifEmpty if *value is empty.

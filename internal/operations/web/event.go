@@ -1,12 +1,8 @@
 package web
 
 import (
-	"bytes"
-	"encoding/hex"
-	"encoding/json"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -18,13 +14,9 @@ import (
 // eventData is the data of the event template.
 type eventData struct {
 	*admin.Detail
-	Steps          []step
-	PayloadText    string
-	IsPayloadCut   bool // whether PayloadText is only the beginning of the payload
-	HeadersText    string
-	PropertiesText string
-	CanDiscard     bool // whether an event with this status can be discarded
-	MoreMayWait    bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
+	Steps       []step
+	CanDiscard  bool // whether an event with this status can be discarded
+	MoreMayWait bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
 }
 
 // step is an entry in the timeline that the view shows.
@@ -36,9 +28,6 @@ type step struct {
 	Wait string // the time since the previous step, such as "12ms later"
 }
 
-// maxPayloadShown is the maximum number of bytes of a payload that the view shows.
-const maxPayloadShown = 64 << 10
-
 // event returns the data for the view of one event.
 func (s *server) event(r *http.Request) (any, error) {
 	id, err := uuid.Parse(r.PathValue("id"))
@@ -49,13 +38,10 @@ func (s *server) event(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data := &eventData{
-		Detail: d, Steps: newSteps(d), HeadersText: indentJSON(d.Headers), PropertiesText: indentJSON(d.Properties),
-		MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
-		CanDiscard:  slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
-	}
-	data.PayloadText, data.IsPayloadCut = formatPayload(&d.Payload)
-	return data, nil
+	return &eventData{
+		Detail: d, Steps: newSteps(d), MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
+		CanDiscard: slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
+	}, nil
 }
 
 // newSteps returns the steps of the event, from its insert to the next attempt, if there will be one.
@@ -102,26 +88,4 @@ func newSteps(d *admin.Detail) []step {
 		steps = append(steps, step{At: *d.AvailableAt, Kind: "future", What: "next attempt", Wait: wait})
 	}
 	return steps
-}
-
-// formatPayload returns the payload as indented JSON or as a hex dump. If the payload is larger than maxPayloadShown, it returns only the
-// beginning, and isCut is true.
-func formatPayload(p *admin.Payload) (text string, isCut bool) {
-	isCut = p.Size > maxPayloadShown
-	switch {
-	case p.JSON != nil && !isCut:
-		return indentJSON(p.JSON), false
-	case p.JSON != nil:
-		return strings.ToValidUTF8(string(p.JSON[:min(len(p.JSON), maxPayloadShown)]), "�"), true
-	}
-	return hex.Dump(p.Bytes[:min(len(p.Bytes), maxPayloadShown)]), isCut
-}
-
-// indentJSON adds line breaks and indentation. It changes neither the numbers nor the order of the keys.
-func indentJSON(text json.RawMessage) string {
-	var b bytes.Buffer
-	if err := json.Indent(&b, text, "", "  "); err != nil {
-		return string(text)
-	}
-	return b.String()
 }
