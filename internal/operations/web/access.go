@@ -1,7 +1,7 @@
 package web
 
 import (
-	"context"
+	"crypto/rand"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -79,32 +79,26 @@ func (s *server) showSignIn(w http.ResponseWriter, r *http.Request) {
 func (s *server) signIn(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, 64<<10) // because everybody who can connect may send this form
 	token, next := strings.TrimSpace(r.PostFormValue("token")), safeTarget(r.PostFormValue("next"))
-	for _, role := range []Role{operator, viewer} {
-		if api.TokensEqual(token, s.token(role)) {
-			setCookie(w, r, s.newSession(role))
+	for _, l := range s.logins() {
+		if api.TokensEqual(token, l.token) {
+			cookie, _ := l.signer().Encode(string(l.role), rand.Text()) // it fails only without a key, or for a long value
+			setCookie(w, r, cookie, sessionSeconds)
 			redirect(w, r, next)
 			return
 		}
 	}
 	s.opts.Logger.Warn("wrong token at the operations page", "client", r.RemoteAddr)
-	sleep(r.Context(), wrongTokenDelay)
+	select {
+	case <-time.After(wrongTokenDelay):
+	case <-r.Context().Done():
+	}
 	s.render(w, r, http.StatusForbidden, "sign-in", signInData{Next: next, Wrong: true})
 }
 
 // signOut deletes the cookie of the session.
 func (s *server) signOut(w http.ResponseWriter, r *http.Request) {
-	setCookie(w, r, "")
+	setCookie(w, r, "", -1)
 	redirect(w, r, "sign-in")
-}
-
-// sleep returns after d, or when ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }
 
 // viewPath matches the path of a view relative to /ui/, such as events/ID. It does not match URLs of other sites.

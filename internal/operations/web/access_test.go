@@ -1,10 +1,15 @@
 package web_test
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
 )
@@ -86,7 +91,14 @@ func TestCookie(t *testing.T) {
 	if strings.Contains(value, operatorToken) {
 		t.Error("the cookie contains the token")
 	}
-	claims, signature, _ := strings.Cut(value, ".")
+	// forge returns an operator's cookie in the format of package securecookie, with the content of the real one.
+	forge := func(token string, age time.Duration) string {
+		decoded, _ := base64.URLEncoding.DecodeString(value)
+		signed := fmt.Sprintf("%d|%s", time.Now().Add(-age).Unix(), strings.Split(string(decoded), "|")[1])
+		mac := hmac.New(sha256.New, []byte(token))
+		mac.Write([]byte("operator|" + signed))
+		return base64.URLEncoding.EncodeToString(mac.Sum([]byte(signed + "|")))
+	}
 	for name, test := range map[string]struct {
 		value  string
 		change func(*web.Options)
@@ -94,9 +106,11 @@ func TestCookie(t *testing.T) {
 	}{
 		"another relay with the same tokens": {value, nil, true},
 		"another token":                      {value, func(o *web.Options) { o.OperatorToken += "x" }, false},
-		"viewers' cookie for operators":      {strings.Replace(value, "operator", "viewer", 1), nil, false},
-		"role without a token":               {strings.Replace(value, "operator", "", 1), nil, false},
-		"changed":                            {claims + ".9" + signature, nil, false},
+		"11 hours old":                       {forge(operatorToken, 11*time.Hour), nil, true},
+		"13 hours old":                       {forge(operatorToken, 13*time.Hour), nil, false},
+		"signed by a viewer":                 {forge(viewerToken, 0), nil, false},
+		"role without a token":               {forge("", 0), func(o *web.Options) { o.OperatorToken = "" }, false},
+		"changed":                            {"A" + value[1:], nil, false},
 		"empty":                              {"", nil, false},
 		"dots":                               {"...", nil, false},
 	} {
