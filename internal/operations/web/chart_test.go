@@ -1,6 +1,7 @@
 package web
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -23,14 +24,25 @@ func TestChart(t *testing.T) {
 		relay(event.MinuteStats{At: now.Add(-time.Minute), Published: 30, MedianLagSeconds: 0.004, MaxLagSeconds: 0.01}),
 		relay(event.MinuteStats{At: now.Add(-time.Minute), Published: 10, MedianLagSeconds: 1, MaxLagSeconds: 2}),
 	}, now)
-	if c.MaxPublished != 40 || c.MedianLagSeconds != 0.004 || c.MaxLagSeconds != 8 || len(c.Bars) != 2 {
-		t.Fatalf("%+v", c)
-	}
-	first, last := c.Bars[0], c.Bars[1]
-	if first.X != 0 || first.PublishedHeight != 20 || first.MaxLagY >= c.LateY || last.X != 580 || last.PublishedY != 0 || last.MedianLagY <= c.LateY {
+	first, last := c.Minutes[0], c.Minutes[58]
+	if c.Scale != [3]int{40, 20, 0} || first.Published != 10 || last.Published != 40 || last.MedianLagSeconds != 1 || last.MaxLagSeconds != 2 {
 		t.Errorf("%+v", c)
 	}
-	if want := "13:29Z: 40 events published, median lag 4ms, longest 2s"; last.Text != want {
-		t.Errorf("%q, want %q", last.Text, want)
+	var svg strings.Builder
+	if err := templates["overview"].ExecuteTemplate(&svg, "chart", c); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		`viewBox="0 0 60 40"`, `x="58" width=".75" height="40"><title>13:29Z: 40 events, median lag 1s, longest 2s<`,
+		`class="median" x="58" width=".75" height="3"`, "late after " + event.LateThreshold.String(),
+	} {
+		if !strings.Contains(svg.String(), want) {
+			t.Errorf("the chart lacks %s: %s", want, &svg)
+		}
+	}
+	for published, top := range map[int]int{1: 2, 9: 10, 101: 200, 67552: 80000} {
+		if c := newChart([]admin.ConnectedRelay{relay(event.MinuteStats{At: now, Published: published})}, now); c.Scale[0] != top {
+			t.Errorf("the scale for %d events is %v", published, c.Scale)
+		}
 	}
 }

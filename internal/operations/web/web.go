@@ -68,7 +68,7 @@ var templateFiles embed.FS
 var templates = parseTemplates("audit", "change", "error", "event", "events", "failures", "held", "outboxes", "overview", "pauses", "sign-in", "warning")
 
 func parseTemplates(names ...string) map[string]*template.Template {
-	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(templateFiles, "templates/layout.html"))
+	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(templateFiles, "templates/layout.html", "templates/chart.html"))
 	all := map[string]*template.Template{}
 	for _, name := range names {
 		all[name] = template.Must(template.Must(layout.Clone()).ParseFS(templateFiles, "templates/"+name+".html"))
