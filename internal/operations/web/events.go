@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"slices"
-
-	"github.com/google/uuid"
+	"strings"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
@@ -21,7 +21,6 @@ type eventsData struct {
 	OldestFirst bool
 	List        *admin.EventPage
 	Problem     string // why the events can't be listed; empty if they are
-	IsFiltered  bool   // whether any filter is set
 	IsFirst     bool   // whether this is the first page
 	Statuses    []event.Status
 	Outcomes    []string
@@ -51,7 +50,6 @@ func (s *server) events(r *http.Request) (any, error) {
 		Filter: readFilter(q), OldestFirst: q.Get("order") == "oldest", IsFirst: q.Get("after") == "", Statuses: event.Statuses,
 		Outcomes: admin.Outcomes,
 	}
-	data.IsFiltered = !data.Filter.Empty()
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.ReadTimeout/3)
 	defer cancel()
 	var err error
@@ -68,12 +66,7 @@ func (s *server) events(r *http.Request) (any, error) {
 	return data, nil
 }
 
-// findEvent redirects to the view of the event whose id the user has entered.
+// findEvent redirects to the view of the event whose id the user has entered. That view checks the id.
 func (s *server) findEvent(w http.ResponseWriter, r *http.Request) {
-	id, err := uuid.Parse(r.FormValue("id"))
-	if err != nil {
-		s.renderError(w, r, &pageError{http.StatusBadRequest, "An event's id is a UUID, such as 0191e9a0-0000-7000-8000-000000000001."})
-		return
-	}
-	redirect(w, r, outboxURL(s.name)+"events/"+id.String())
+	redirect(w, r, outboxURL(s.name)+"events/"+url.PathEscape(strings.TrimSpace(r.FormValue("id"))))
 }

@@ -11,8 +11,6 @@ import (
 	"embed"
 	"errors"
 	"html/template"
-	"io"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -100,11 +98,7 @@ func New(opts Options) (http.Handler, error) {
 		}
 		s.handleViews(mux, "/ui/")
 	}
-	files, err := fs.Sub(staticFiles, "static")
-	if err != nil {
-		return nil, err
-	}
-	mux.Handle("GET /ui/static/", http.StripPrefix("/ui/static/", http.FileServerFS(files)))
+	mux.Handle("GET /ui/static/", http.StripPrefix("/ui/", http.FileServerFS(staticFiles)))
 	mux.HandleFunc("/", s.renderNotFound)
 	return s.protect(mux), nil
 }
@@ -212,8 +206,7 @@ func (s *server) render(w http.ResponseWriter, r *http.Request, code int, name s
 	var b bytes.Buffer
 	if err := templates[name].Execute(&b, page); err != nil {
 		s.opts.Logger.Error("operations page not rendered", "view", name, "error", err)
-		w.WriteHeader(http.StatusInternalServerError)
-		_, _ = io.WriteString(w, "The page could not be made; the relay's log says why.")
+		http.Error(w, "The page could not be made; the relay's log says why.", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
