@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"os"
 	"os/exec"
@@ -114,6 +115,32 @@ func (b *browser) see(text string) {
 	}
 }
 
+// findBrokenWords is a script that returns the words which the page breaks in the middle, although they would fit on a line.
+const findBrokenWords = `(() => {
+	const broken = [], texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), range = document.createRange();
+	while (texts.nextNode()) {
+		for (const word of texts.currentNode.data.matchAll(/(?<![\w.])[\w.]{2,25}(?![\w.])/g)) {
+			range.setStart(texts.currentNode, word.index);
+			range.setEnd(texts.currentNode, word.index + word[0].length);
+			const parts = [...range.getClientRects()];
+			if (parts.some(part => part.top > parts[0].top + parts[0].height / 2)) broken.push(word[0]);
+		}
+	}
+	return broken;
+})()`
+
+// checkLayout fails the test if the page is wider than the window, or breaks words. It also saves a picture.
+func (b *browser) checkLayout(name string, width int64) {
+	b.tb.Helper()
+	if got, err := chromedp.Run(b.ctx, chromedp.Evaluate[int64]("document.documentElement.scrollWidth")); err != nil || got > width {
+		b.tb.Errorf("%s is %d pixels wide in a window of %d; %v", name, got, width, err)
+	}
+	if words, err := chromedp.Run(b.ctx, chromedp.Evaluate[[]string](findBrokenWords)); err != nil || len(words) > 0 {
+		b.tb.Errorf("%s breaks the words %q in a window of %d; %v", name, words, width, err)
+	}
+	b.picture(fmt.Sprintf("%d-%s", width, name))
+}
+
 // picture saves a picture of the whole page.
 func (b *browser) picture(name string) {
 	b.tb.Helper()
@@ -139,7 +166,7 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	o.insert(l, "order.placed", 300)
 	o.eventually("every event FAILED", func() bool { return o.count("select count(*) from "+o.events+" where status = 'FAILED'") == 300 })
 
-	b.do(chromedp.EmulateViewport(1200, 800), chromedp.Navigate("http://"+relay.httpAddr+"/"))
+	b.do(chromedp.EmulateViewport(1280, 800), chromedp.Navigate("http://"+relay.httpAddr+"/"))
 	b.see("Sign in")
 	b.picture("sign-in")
 	b.do(chromedp.SendKeys("input[name=token]", "a-token-of-some-length\r"))
@@ -171,24 +198,27 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	if err := o.pool.QueryRow(t.Context(), "select id::text from "+o.events+" limit 1").Scan(&id); err != nil {
 		t.Fatal(err)
 	}
-	o.exec(`insert into ` + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, available_at, ordering_key, last_error)
-		select 'order', '7', 'order.paid', '{}', case n when 1 then 'DEAD' else 'PENDING' end, 'infinity', 'order-7', '<script>alert(1)</script>'
-		from generate_series(1, 3) n`)
-	b.do(chromedp.EmulateViewport(360, 740))
-	dark := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}}
-	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, dark); err != nil {
-		t.Fatal(err)
-	}
-	for name, path := range map[string]string{
-		"overview": "", "failures": "failures", "events": "events?status=DEAD&status=PENDING", "event": "events/" + id,
-		"held": "held", "pauses": "pauses", "audit": "audit", "preview": "change?action=discard&status=DEAD",
-	} {
-		b.do(chromedp.Navigate("http://" + relay.httpAddr + "/ui/" + path))
-		width, err := chromedp.Run(b.ctx, chromedp.Evaluate[int]("document.documentElement.scrollWidth"))
-		if err != nil || width > 360 {
-			t.Errorf("%s is %d pixels wide on a phone; %v", name, width, err)
+	o.exec(`insert into ` + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, ordering_key, holds_key, last_error)
+		values ('order', '7', 'order.paid', '{}', 'DEAD', 'operator', null, 'order-7', true, '<script>alert(1)</script>'),
+			('order', '7', 'order.paid', '{}', 'PENDING', 'key', 'order-7', 'order-7', true, null)`)
+	o.exec(`insert into ` + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, waits_for, last_error) values
+		('invoice', '1', 'invoice.sent', '{}', 'DEAD', 'operator', repeat('no queue is bound to exchange "outbox" ', 30)),
+		('invoice', repeat('9', 255), 'invoice.sent', '{}', 'DEAD', 'operator', repeat('x', 300))`)
+	for _, width := range []int64{1280, 390, 360} {
+		b.do(chromedp.EmulateViewport(width, 740))
+		if width == 360 {
+			dark := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}}
+			if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, dark); err != nil {
+				t.Fatal(err)
+			}
 		}
-		b.picture("phone-" + name)
+		for name, path := range map[string]string{
+			"overview": "", "failures": "failures", "events": "events?status=DEAD&status=PENDING", "event": "events/" + id,
+			"held": "held", "pauses": "pauses", "audit": "audit", "preview": "change?action=discard&status=DEAD",
+		} {
+			b.do(chromedp.Navigate("http://" + relay.httpAddr + "/ui/" + path))
+			b.checkLayout(name, width)
+		}
 	}
 	if log := relay.log.String(); strings.Contains(log, "a-token-of") {
 		t.Error("the token is in the log")
