@@ -11,14 +11,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
-// eventData is the data of the event template.
-type eventData struct {
-	*admin.Detail
-	Steps       []step
-	CanDiscard  bool // whether an event with this status can be discarded
-	MoreMayWait bool // whether more than WaitingEvents may wait, because counting stops at MaxCountedWaiting
-}
-
 // step is an entry in the timeline that the view shows.
 type step struct {
 	At   time.Time
@@ -34,14 +26,7 @@ func (s *server) event(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, &pageError{http.StatusBadRequest, "An event's id is a UUID, such as 0191e9a0-0000-7000-8000-000000000001."}
 	}
-	d, err := s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
-	if err != nil {
-		return nil, err
-	}
-	return &eventData{
-		Detail: d, Steps: newSteps(d), MoreMayWait: d.WaitingEvents >= admin.MaxCountedWaiting,
-		CanDiscard: slices.Contains([]event.Status{event.Pending, event.Failed, event.Dead}, d.Status),
-	}, nil
+	return s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
 }
 
 // newSteps returns the steps of the event, from its insert to the next attempt, if there will be one.

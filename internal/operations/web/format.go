@@ -25,5 +25,6 @@ var functions = template.FuncMap{
 	"link":      func(check string) *link { return links[check] },
 	"number":    func(n any) string { return humanize.Comma(reflect.ValueOf(n).Int()) },
 	"outboxURL": outboxURL,
+	"steps":     newSteps,
 	"time":      func(at time.Time) string { return admin.FormatTime(&at) },
 }
