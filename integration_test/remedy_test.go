@@ -28,7 +28,7 @@ func TestRemediesHelp(t *testing.T) {
 	stacktest.Exec(t, stacktest.Connect(t, login("relay")), "select set_config('application_name', $1, false)", sql.ApplicationName("outbox", "host/1"))
 
 	findProblem := func(text string) *setup.Finding {
-		_, said := o.via(login("relay"), o.amqpURL).run(append([]string{"doctor", "--output=json"}, o.flags()...)...)
+		_, said := o.via(login("relay"), "amqp://127.0.0.1:1").run("doctor", "--output=json") // RabbitMQ plays no part
 		var result struct{ Findings []setup.Finding }
 		if err := json.Unmarshal([]byte(find(t, `\{.*\}`, said)), &result); err != nil {
 			t.Fatal(err)
@@ -38,9 +38,9 @@ func TestRemediesHelp(t *testing.T) {
 		}
 		return nil
 	}
-	insert := func(status, waitsFor, outcome string) string {
+	insert := func(status, waitsFor, waitsOn, outcome string) string {
 		return fmt.Sprintf(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, timeline)
-			values ('a', '1', 'e', '{}', '%s', '%s', 'e', '[{"n": 1, "outcome": "%s"}]')`, status, waitsFor, outcome)
+			values ('a', '1', 'e', '{}', '%s', '%s', %s, '[{"n": 1, "outcome": "%s"}]')`, status, waitsFor, waitsOn, outcome)
 	}
 	for _, test := range []struct {
 		cause, problem string
@@ -58,9 +58,9 @@ func TestRemediesHelp(t *testing.T) {
 		{cause: "grant create on database postgres to ann, public", problem: "may create schemas"},
 		{cause: "select outbox.pause(null, 'why')", problem: "the outbox was paused"},
 		{cause: "select outbox.pause('order.placed', 'why')", problem: `"order.placed" was paused`},
-		{cause: insert("DEAD", "operator", "returned"), problem: "(DEAD)"},
-		{cause: insert("FAILED", "time", "returned"), problem: "(FAILED)"},
-		{cause: insert("PENDING", "destination", "nacked"), problem: "has not accepted"},
+		{cause: insert("DEAD", "operator", "null", "returned"), problem: "(DEAD)"},
+		{cause: insert("FAILED", "time", "null", "returned"), problem: "(FAILED)"},
+		{cause: insert("PENDING", "destination", "'e'", "nacked"), problem: "has not accepted"},
 		{cause: "alter sequence outbox.events_sequence_seq restart", problem: "the next event gets the number"},
 		{cause: "update outbox.events set due_at = now() - interval '1 day'", problem: "should have been sent", onlyShows: "a/1"},
 		{cause: "drop index outbox.events_due", problem: "events_due is missing", onlyShows: "create index events_due"},
