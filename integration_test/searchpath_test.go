@@ -103,9 +103,9 @@ func TestFunctionsOfTheSearchPath(t *testing.T) {
 			}
 			works(through, "status")
 			works(through, "list")
-			works(through, append([]string{"doctor"}, o.flags()...)...)
 			works(through, "enqueue", "--aggregate-type=order", "--aggregate-id=1", "--event-type=order.placed", "--payload={}")
 			works(through, "redeliver", "--status=FAILED", "--reason=test", "--yes")
+			works(through, append([]string{"doctor"}, o.flags()...)...)
 			works(through, "prune", "--older-than=0s")
 		})
 	}
