@@ -27,7 +27,7 @@ type MessagePart struct {
 func (d *Detail) MessageParts() (parts []MessagePart) {
 	add := func(name string, content []byte, size int, format func([]byte) string, notes ...string) {
 		if size > maxShownBytes {
-			notes = append(notes, "too large to be shown in full; the command show prints it with --output json")
+			notes = append(notes, "too large to be shown in full; the command show prints more with --output json")
 		}
 		text := format(content[:min(len(content), maxShownBytes)])
 		parts = append(parts, MessagePart{Name: name, Note: strings.Join(notes, ", "), Text: text})

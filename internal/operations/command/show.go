@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -16,6 +15,10 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
+
+// maxPrintedPayload is the size in bytes above which even --output json leaves the payload out. PostgreSQL allows a gigabyte, and printing
+// takes several times the size in memory.
+const maxPrintedPayload = 64 << 20
 
 // ShowCommand prints everything about one event.
 type ShowCommand struct {
@@ -36,7 +39,7 @@ func (c *ShowCommand) AfterApply() error {
 func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 	maxPayloadSize := int64(admin.MaxServedPayload)
 	if c.isJSON() {
-		maxPayloadSize = math.MaxInt64
+		maxPayloadSize = maxPrintedPayload
 	}
 	d, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*admin.Detail, error) {
 		a, err := o.open(ctx, conn)
