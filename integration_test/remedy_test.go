@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -25,16 +25,15 @@ func TestRemediesHelp(t *testing.T) {
 	owner := stacktest.Connect(t, login("owner"))
 	stacktest.Exec(t, owner, sql.GrantStatements("outbox"))
 	stacktest.Exec(t, owner, "create role relay login in role outbox_relay; create role ann login in role outbox_operator")
-	stacktest.Exec(t, stacktest.Connect(t, login("relay")), "select set_config('application_name', $1, false)", sql.ApplicationName("outbox", "host/1"))
+	relay := stacktest.Connect(t, login("relay"))
+	stacktest.Exec(t, relay, "select set_config('application_name', $1, false)", sql.ApplicationName("outbox", "host/1"))
 
+	options, notifications := doctor.Options{Schema: "outbox", ListenConfig: relay.Config()}, new(doctor.NotificationTest)
 	findProblem := func(text string) *setup.Finding {
-		_, said := o.via(login("relay"), "amqp://127.0.0.1:1").run("doctor", "--output=json") // RabbitMQ plays no part
-		var result struct{ Findings []setup.Finding }
-		if err := json.Unmarshal([]byte(find(t, `\{.*\}`, said)), &result); err != nil {
-			t.Fatal(err)
-		}
-		if i := slices.IndexFunc(result.Findings, func(f setup.Finding) bool { return f.Level != setup.OK && strings.Contains(f.Text, text) }); i >= 0 {
-			return &result.Findings[i]
+		findings, err := doctor.Examine(t.Context(), relay, options, notifications)
+		must(t, err)
+		if i := slices.IndexFunc(findings, func(f setup.Finding) bool { return f.Level != setup.OK && strings.Contains(f.Text, text) }); i >= 0 {
+			return &findings[i]
 		}
 		return nil
 	}
