@@ -13,17 +13,18 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// FilterParams selects events. An event must match all fields that are set, so the zero value selects all events.
+// FilterParams selects events. An event must match all fields that are set, so the zero value selects all events. The tags define
+// the names in the API, and the flags of the commands.
 type FilterParams struct {
-	Status        []string `json:"status"` // an event matches if it has one of these, in upper or lower case
-	EventType     string   `json:"event_type"`
-	AggregateType string   `json:"aggregate_type"`
-	AggregateID   string   `json:"aggregate_id"`
-	OrderingKey   string   `json:"ordering_key"`
-	Outcome       string   `json:"outcome"` // outcome in the last entry of the event's timeline; one of Outcomes
-	Error         string   `json:"error"`   // part of the last error, in upper or lower case
-	Since         string   `json:"since"`   // lowest created_at: a time, a day, or a duration before the database's current time
-	Until         string   `json:"until"`   // highest created_at, in the same formats
+	Status        []string `json:"status" name:"status" placeholder:"STATUS" help:"Status of the event: PENDING, PUBLISHING, PUBLISHED, FAILED, DEAD or DISCARDED; may be repeated."`
+	EventType     string   `json:"event_type" name:"event-type" placeholder:"TYPE" help:"Type of the event, such as order.created."`
+	AggregateType string   `json:"aggregate_type" name:"aggregate-type" placeholder:"TYPE" help:"Type of the aggregate, such as order."`
+	AggregateID   string   `json:"aggregate_id" name:"aggregate-id" placeholder:"ID" help:"Id of the aggregate."`
+	OrderingKey   string   `json:"ordering_key" name:"ordering-key" placeholder:"KEY" help:"Ordering key of the event."`
+	Outcome       string   `json:"outcome" name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, taken_over, redelivered or discarded; or none, if the timeline is empty."`
+	Error         string   `json:"error" name:"error" placeholder:"TEXT" help:"Part of the event's last error, in upper or lower case."`
+	Since         string   `json:"since" name:"since" placeholder:"WHEN" help:"Created at this time or later: 2026-05-04T13:00:00Z, 2026-05-04, or 90m for 90 minutes ago."`
+	Until         string   `json:"until" name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`
 }
 
 // Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the

@@ -120,15 +120,11 @@ func serveJSON(w http.ResponseWriter, r *http.Request, f endpoint) {
 // Unavailable).
 func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusServiceUnavailable
-	var httpErr *httpError
-	var notFoundErr *admin.NotFoundError
-	var paramErr *admin.ParamError
-	switch {
-	case errors.As(err, &httpErr):
+	if httpErr, ok := errors.AsType[*httpError](err); ok {
 		code = httpErr.code
-	case errors.As(err, &notFoundErr):
+	} else if _, ok := errors.AsType[*admin.NotFoundError](err); ok {
 		code = http.StatusNotFound
-	case errors.As(err, &paramErr):
+	} else if _, ok := errors.AsType[*admin.ParamError](err); ok {
 		code = http.StatusBadRequest
 	}
 	writeJSON(w, code, map[string]string{"error": err.Error()})

@@ -4,20 +4,12 @@ import (
 	"fmt"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
-// Filter holds the flags that select events. An event must match all given flags. It has the fields of admin.FilterParams.
-type Filter struct {
-	Status        []string `name:"status" placeholder:"STATUS" help:"Status of the event: PENDING, PUBLISHING, PUBLISHED, FAILED, DEAD or DISCARDED; may be repeated."`
-	EventType     string   `name:"event-type" placeholder:"TYPE" help:"Type of the event, such as order.created."`
-	AggregateType string   `name:"aggregate-type" placeholder:"TYPE" help:"Type of the aggregate, such as order."`
-	AggregateID   string   `name:"aggregate-id" placeholder:"ID" help:"Id of the aggregate."`
-	OrderingKey   string   `name:"ordering-key" placeholder:"KEY" help:"Ordering key of the event."`
-	Outcome       string   `name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, taken_over, redelivered or discarded; or none, if the timeline is empty."`
-	Error         string   `name:"error" placeholder:"TEXT" help:"Part of the event's last error, in upper or lower case."`
-	Since         string   `name:"since" placeholder:"WHEN" help:"Created at this time or later: 2026-05-04T13:00:00Z, 2026-05-04, or 90m for 90 minutes ago."`
-	Until         string   `name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`
-}
+// Filter holds the flags that select events.
+type Filter admin.FilterParams
 
 // AfterApply rejects filters with an empty value. A script may run the command with --aggregate-id="$ID", although the variable is not set.
 // The command would then select the events of all aggregates. Kong calls AfterApply after parsing.

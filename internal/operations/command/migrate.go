@@ -125,16 +125,21 @@ func (c *MigrateCommand) printGrants(ctx context.Context, env *Env, outboxes []*
 	if c.IsMany { // leave out schemas that are not trusted or not migrated
 		forEachOpen(ctx, outboxes, func(a *admin.Outbox, _ *outbox) (*admin.Outbox, error) { return a, nil })
 	}
-	for o := range succeeded(outboxes, outboxes) {
-		statements, err := sql.GrantStatements(o.schema), error(nil)
-		if c.Tenant != nil {
+	for _, o := range outboxes {
+		var statements string
+		var err error
+		switch {
+		case o.err != nil:
+		case c.Tenant != nil:
 			if statements, err = sql.TenantGrantStatements(o.schema, *c.Tenant); err != nil {
 				return &UsageError{"--tenant " + err.Error()}
 			}
-		} else if o.isMatch() || c.IsMany {
+		case o.isMatch() || c.IsMany:
 			if statements, err = sql.TenantGrantStatements(o.schema, o.tenant()); err != nil {
 				o.err = fmt.Errorf("the roles can't have the outbox's name, which %w: use %s --grants --tenant NAME", err, o.suggest("migrate"))
 			}
+		default:
+			statements = sql.GrantStatements(o.schema)
 		}
 		if _, err := io.WriteString(env.Stdout, statements); err != nil {
 			return err
