@@ -23,7 +23,7 @@ func TestRedeliverToOneQueue(t *testing.T) {
 	redeliver := func(queue string) {
 		t.Helper()
 		code, said := o.run("redeliver", "--schema="+o.schema, "--event-type=missed", "--queue="+queue, "--reason=queue was unbound", "--yes")
-		if code != 0 || !strings.Contains(said, "10 events will be sent again only to queue "+queue) {
+		if code != 0 || !strings.Contains(said, "10 events will be sent again only to queue \""+queue) {
 			t.Fatalf("exit code %d and %s", code, said)
 		}
 	}
