@@ -189,9 +189,9 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	o.reconcile(l, c)
 	b.click("Overview", "All is well") // the page renews itself until then
 
-	b.do(chromedp.Navigate("http://"+relay.httpAddr+"/ui/pauses"), chromedp.SendKeys("input[name=event_type]", "order.sent"),
+	b.do(chromedp.Navigate("http://"+relay.httpAddr+"/ui/pauses"), chromedp.SendKeys("input[name=event_type]", "order.placed"),
 		chromedp.SendKeys(`//form[.//input[@name="event_type"]]//input[@name="reason"]`, "wrong prices\r"))
-	b.see("Event type order.sent is paused")
+	b.see("Event type order.placed is paused")
 	b.picture("pauses")
 
 	var id string

@@ -26,7 +26,7 @@ func TestPause(t *testing.T) {
 	send(b, "pause", url.Values{"reason": {"upgrade"}, "by": {"ann"}})
 	b.want(200, "The whole outbox is paused", "by ann: upgrade")
 	b.get("./")
-	b.want(200, "verdict warn", "pause: the outbox was paused")
+	b.want(200, "verdict warn", ">the outbox was paused")
 	send(b, "pause", url.Values{"reason": {"r"}, "event_type": {"order.placed"}})
 	b.want(200, "is paused", "check its spelling")
 	send(b, "resume", url.Values{"reason": {"r"}})

@@ -14,6 +14,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -21,7 +22,7 @@ import (
 func (p *testPage) newLocalHandler() http.Handler {
 	p.t.Helper()
 	page, err := web.New(web.Options{
-		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []web.Problem { return nil },
+		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
 	if err != nil {
 		p.t.Fatal(err)
