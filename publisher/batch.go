@@ -2,149 +2,148 @@ package publisher
 
 import (
 	"context"
-	"sync"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// reopenRetryDelay is the RetryAfter of an event that could not be written to its channel, usually because a new one is being opened.
-const reopenRetryDelay = 50 * time.Millisecond
+const (
+	spareChannels = 5
+	// spareTimeout is how long a batch waits for spare channels. So a crowd of events for missing exchanges does not keep the others waiting.
+	spareTimeout = 500 * time.Millisecond
+	// spareRetryDelay is the RetryAfter of an event that has found no spare channel.
+	spareRetryDelay = time.Second
+)
 
-// batch contains the events of one call of Publish. All of them are sent on the same session.
-type batch struct {
-	*Publisher
-	session  *session
-	messages []message      // one for each event, in the same order
-	onMain   []*message     // those that were sent on the main channel
-	alone    sync.WaitGroup // the goroutines that send messages on spare channels
+// message is an event on its way through one call of Publish.
+type message struct {
+	*event.Event
+	ctx         context.Context // the message is not sent after it is done
+	dest, usual destination     // see router.route
+
+	outcome    event.Outcome      // Unsent at first
+	needsSpare bool               // whether it waits for a spare channel
+	onMain     *delivery          // set while its confirm on the main channel is awaited
+	onSpare    chan event.Outcome // set while its outcome on a spare channel is awaited
 }
 
-// sendUnlessAlone sends m on the main channel, or sets its outcome. If m has to be sent alone, it only returns the pool to use.
-func (b *batch) sendUnlessAlone(ctx context.Context, m *message) sparePool {
-	risk, denied := b.history.assess(&m.event, b.builder.exchangeOf(&m.event))
-	switch reason := b.session.notReadyReason(ctx); {
-	case reason != "":
-		m.outcome.Store(&event.Outcome{Reason: reason})
-	case denied != nil:
-		m.outcome.Store(denied)
-	case risk == connectionRisk:
-		return b.session.singleSpare
-	case risk == channelRisk, b.session.isOnMainChannel(m.event.ID):
-		return b.session.spares
-	case b.send(ctx, m, nil):
-		b.onMain = append(b.onMain, m)
-	}
-	return nil
+// handBack says why m is not sent. The verdict stays Unsent, or Unknown if m was sent before.
+func (m *message) handBack(reason string, retryAfter time.Duration) {
+	m.outcome.Reason, m.outcome.RetryAfter = reason, retryAfter
 }
 
-// notReadyReason returns the reason why no event can be sent now, or "" if events can be sent.
-func (s *session) notReadyReason(ctx context.Context) string {
+// sendUnlessRisky sends m on the main channel, or sets its outcome, or notes that it needs a spare channel.
+func (s *session) sendUnlessRisky(m *message) {
+	isRisky, denied := s.history.assess(m.Event, m.dest.exchange)
+	wasSent := m.outcome.Verdict == event.Unknown // so it may have closed its channel
+	m.needsSpare = false
 	switch {
-	case s.isLost():
-		return "the connection to RabbitMQ was lost: " + errorText(s.lossCause)
-	case ctx.Err() != nil:
-		return errStopping.Error()
 	case s.blocked.Load():
-		return "RabbitMQ is blocking publishers"
+		m.handBack("RabbitMQ is blocking publishers", 0)
+	case denied != nil:
+		m.outcome = *denied
+	case isRisky || wasSent:
+		m.needsSpare = true
+	default:
+		m.onMain = s.send(m, nil)
 	}
-	return ""
 }
 
-// send waits for room in the write buffer, and sends m on ch, or on the main channel if ch is nil. If it can't, it sets the outcome of m and
-// returns false.
-func (b *batch) send(ctx context.Context, m *message, ch *channel) bool {
-	select {
-	case b.sendLock <- struct{}{}:
-		defer func() { <-b.sendLock }()
-		b.session.socket.awaitRoom(ctx)
-	case <-ctx.Done():
-	}
-	if reason := b.session.notReadyReason(ctx); reason != "" {
-		m.outcome.Store(&event.Outcome{Reason: reason})
-		return false
-	}
-	dest, content, err := b.builder.build(&m.event, b.session.frameMax)
-	if err != nil {
-		m.outcome.Store(&event.Outcome{Verdict: event.Unsendable, Reason: err.Error()})
-		return false
-	}
-	m.dest = dest
-	if err := b.session.publish(ch, m, content); err != nil {
-		m.outcome.Store(&event.Outcome{Reason: "no channel to RabbitMQ: " + errorText(err), RetryAfter: reopenRetryDelay})
-		return false
-	}
-	return true
-}
-
-// finish sends the messages that need a spare channel, and returns when all messages have an outcome.
-func (b *batch) finish(ctx context.Context, postponed []*message) {
-	waitingSince := b.session.unblockedTime()
-	for _, m := range postponed {
-		b.sendPostponed(ctx, m, waitingSince)
-	}
-	timeoutAt := b.session.unblockedTime() + b.opts.ConfirmTimeout
-	for _, m := range b.onMain {
-		o, _ := b.awaitOutcome(m, timeoutAt)
-		m.outcome.Store(&o)
-		b.session.release(m)
-	}
-	b.alone.Wait()
-}
-
-// awaitOutcome waits for the confirm of a message that was sent, until unblockedTime reaches timeoutAt. It returns the outcome, and the
-// reason if no confirm came.
-func (b *batch) awaitOutcome(m *message, timeoutAt time.Duration) (_ event.Outcome, cause error) {
-	s := b.session
-	if !s.awaitConfirm(m, timeoutAt) {
-		s.abortAfterTimeout()
-	}
-	if o, ok := b.confirmedOutcome(m); ok {
-		if o.Verdict == event.Nacked {
-			select {
-			case s.nacked <- struct{}{}:
-			default:
+// finish sends the messages of a batch that need a spare channel, and waits for all outcomes. If RabbitMQ closes the main channel, it does
+// the same again with the messages that had no confirm.
+func (s *session) finish(ctx context.Context, batch []message) {
+	for again := true; again; {
+		again = false
+		s.sendOnSpares(ctx, batch)
+		for i := range batch {
+			switch m := &batch[i]; {
+			case m.onMain != nil:
+				m.needsSpare, m.onMain = isOnlyChannelClosed(s.awaitConfirm(ctx, m, m.onMain)), nil
+				again = again || m.needsSpare
+			case m.onSpare != nil:
+				select {
+				case m.outcome = <-m.onSpare:
+				case <-ctx.Done():
+					m.outcome = unknownOutcome(errStopping)
+				}
+				m.onSpare = nil
 			}
 		}
-		return o, nil
 	}
-	cause = s.awaitCloseCause(m.channel)
-	timedOut := isConfirmTimeout(cause) && s.unblockedTime() >= timeoutAt
-	if s.socket.timedOut.Load() { // RabbitMQ has read nothing for the whole confirm timeout, probably because of a stuck queue
-		cause, timedOut = errConfirmTimeout, true
-	}
-	if isCausedByEvent(cause) {
-		b.history.recordSuspect(m.event.ID, cause)
-	} else if isConfirmTimeout(cause) {
-		b.history.recordSilence(m.event.Type)
-	}
-	o := unknownOutcome(cause)
-	o.TimedOut = timedOut
-	return o, cause
 }
 
-// confirmedOutcome returns the outcome of a message, or false if RabbitMQ has not answered it. When a channel is closed, the AMQP client
-// reports a nack for each message without an answer. So a nack counts as an answer only if the channel is still open.
-func (b *batch) confirmedOutcome(m *message) (_ event.Outcome, ok bool) {
-	confirm := m.confirm.Load()
-	if confirm == nil || !isClosed(confirm.Done()) || !confirm.Acked() && m.channel.IsClosed() {
-		return event.Outcome{}, false
+// sendOnSpares hands the messages that need a spare channel to one, as soon as it is free. After spareTimeout it hands the rest back.
+func (s *session) sendOnSpares(ctx context.Context, batch []message) {
+	if !slices.ContainsFunc(batch, func(m message) bool { return m.needsSpare }) {
+		return
 	}
-	return answerOutcome(m.dest, confirm.Acked(), b.session.isReturned(m) && !b.opts.isDelayed(m)), true
-}
-
-// outcomes returns the outcomes of all messages, as far as they are known. It may be called while finish runs.
-func (b *batch) outcomes() []event.Outcome {
-	outcomes := make([]event.Outcome, len(b.messages))
-	for i := range b.messages {
-		m := &b.messages[i]
-		if o := m.outcome.Load(); o != nil {
-			outcomes[i] = *o
-		} else if o, ok := b.confirmedOutcome(m); ok {
-			outcomes[i] = o
-		} else {
-			outcomes[i] = unknownOutcome(errStopping)
+	ctx, cancel := context.WithTimeout(ctx, spareTimeout)
+	defer cancel()
+	for i := range batch {
+		m := &batch[i]
+		if m.needsSpare {
+			s.sendUnlessRisky(m) // meanwhile RabbitMQ may have confirmed or denied another event for the same exchange
+		}
+		if !m.needsSpare {
+			continue
+		}
+		m.needsSpare = false
+		alone := *m // a copy, because the spare channel goes on if Await ends early
+		alone.Event, alone.onSpare = new(*m.Event), make(chan event.Outcome, 1)
+		select {
+		case s.spares <- &alone:
+			m.onSpare = alone.onSpare
+		case <-ctx.Done():
+			m.handBack("it needs a channel of its own, and none is free", spareRetryDelay)
 		}
 	}
-	return outcomes
+}
+
+// runSpareChannel sends one message at a time until the session is lost. It opens its channel when it needs one.
+func (s *session) runSpareChannel() {
+	var ch *channel
+	for {
+		select {
+		case <-s.ctx.Done():
+			return
+		case m := <-s.spares:
+			var err error
+			if ch == nil || ch.IsClosed() {
+				ch, err = s.openChannel(1)
+			}
+			if err != nil {
+				m.handBack("no channel to RabbitMQ: "+errorText(err), spareRetryDelay)
+			} else {
+				s.sendAlone(m, ch)
+			}
+			m.onSpare <- m.outcome
+		}
+	}
+}
+
+// sendAlone sends m on a spare channel, and sets its outcome.
+func (s *session) sendAlone(m *message, ch *channel) {
+	isSuspect := s.history.isSuspect(m.ID)
+	if isSuspect {
+		s.suspectLock.Lock()
+		defer s.suspectLock.Unlock()
+	}
+	d := s.send(m, ch)
+	if d == nil {
+		return
+	}
+	switch cause, vhost := s.awaitConfirm(context.Background(), m, d), s.endpoint.uri.Vhost; {
+	case cause == nil:
+		s.history.recordConfirm(m.Event, m.dest.exchange)
+	case isExchangeDenied(cause) && m.dest.exchange == s.opts.Exchange: // the settings are the cause, and not the event
+		s.abort(fmt.Errorf("%w: %w", errExchangeDenied, s.opts.explainExchangeError(cause, vhost)))
+	case isExchangeDenied(cause):
+		m.outcome = deniedOutcome(m, vhost, cause)
+		s.history.recordDenial(m.dest.exchange, m.outcome)
+	case isOnlyChannelClosed(cause), isCausedByEvent(cause) && isSuspect:
+		m.outcome = deniedOutcome(m, vhost, cause)
+		s.history.recordRiskyType(m.Type)
+	}
 }

@@ -21,11 +21,12 @@ func BenchmarkMessage(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			m, e := newMessageBuilder("outbox", r), newEvents("order.created", 1)[0]
-			e.Headers = []byte(spec.headers)
+			m := message{Event: &newEvents("order.created", 1)[0]}
+			m.Headers = []byte(spec.headers)
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, _, err := m.build(&e, 131072); err != nil {
+				m.dest, m.usual, _ = router{"outbox", r}.route(m.Event)
+				if _, err := m.content(defaultFrameMax); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -50,16 +51,15 @@ func BenchmarkRaw(b *testing.B) {
 		b.Fatal(err)
 	}
 	ch.NotifyReturn(make(chan amqp.Return, 10_000))
-	m := newMessageBuilder("outbox", func(e *event.Event) (string, error) { return e.Type, nil })
 	events := newEvents("a", benchBatch)
-	to, msg, err := m.build(&events[0], 0)
+	msg, err := build(&events[0])
 	if err != nil {
 		b.Fatal(err)
 	}
 	pipeline(b, func(n int) func() {
 		confirms := make([]*amqp.DeferredConfirmation, n)
 		for i := range confirms {
-			if confirms[i], err = ch.PublishWithDeferredConfirm("outbox", to.routingKey, true, false, msg); err != nil {
+			if confirms[i], err = ch.PublishWithDeferredConfirm("outbox", "a", true, false, msg); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -109,13 +109,12 @@ func BenchmarkLoneRaw(b *testing.B) {
 	if err := ch.Confirm(false); err != nil {
 		b.Fatal(err)
 	}
-	m := newMessageBuilder("outbox", func(e *event.Event) (string, error) { return e.Type, nil })
-	to, msg, err := m.build(&newEvents("a", 1)[0], 0)
+	msg, err := build(&newEvents("a", 1)[0])
 	if err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		c, err := ch.PublishWithDeferredConfirm("outbox", to.routingKey, true, false, msg)
+		c, err := ch.PublishWithDeferredConfirm("outbox", "a", true, false, msg)
 		if err != nil || !c.Wait() {
 			b.Fatal(err)
 		}

@@ -21,7 +21,7 @@ type CheckResult struct {
 	ExchangeError   error // why the relay can't publish to the configured exchange; nil if it can
 
 	// Check publishes a test message for a queue that does not exist. So RabbitMQ has to return the message, and then to confirm it.
-	ConfirmTime  time.Duration // time from publishing the test message until its confirm
+	ConfirmTime  time.Duration // time from publishing the test message until its outcome
 	ConfirmError error         // nil if RabbitMQ returned and confirmed the test message, as it has to; otherwise what went wrong
 }
 
@@ -32,91 +32,77 @@ func Check(ctx context.Context, o Options) (*CheckResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := p.openSession(ctx, nil)
+	s, err := p.connect(ctx, func(*session) error { return nil })
 	if err != nil {
 		return nil, err
 	}
 	defer s.close()
-	defer context.AfterFunc(ctx, s.socket.abort)()
+	defer context.AfterFunc(ctx, func() { s.abort(errors.New("RabbitMQ gave no answer in time")) })()
 	result := &CheckResult{URL: s.endpoint.redacted}
-	if version, ok := s.conn.Properties["version"].(string); ok {
-		result.Version = version
+	result.Version, _ = s.conn.Properties["version"].(string)
+	if result.ExchangeMissing = o.ExchangeType != "" && replyCode(s.request(o.findExchange)) == amqp.NotFound; !result.ExchangeMissing {
+		result.ExchangeError = s.declareExchange(true)
 	}
-	result.ConfirmTime, result.ConfirmError = measureConfirm(ctx, s)
-	if result.ExchangeMissing = o.ExchangeType != "" && s.exchangeIsMissing(o.Exchange); !result.ExchangeMissing {
-		p.exchangeDenied.Store(true) // makes declareExchange check the permission
-		result.ExchangeError = p.declareExchange(s)
+	p.setState(s, State{Connected: true})
+	id, began := uuid.New(), time.Now()
+	test := event.Event{ID: id, Queue: new("outbox-relay doctor " + id.String()), RoutingKey: new("")}
+	switch outcome := p.Publish(ctx, []event.Event{test})(s.ctx)[0]; outcome.Verdict {
+	case event.Returned:
+		result.ConfirmTime = time.Since(began)
+	case event.Acked:
+		result.ConfirmError = errors.New("a message without a queue was confirmed but not returned, so events without a queue would be lost")
+	default:
+		result.ConfirmError = errors.New(outcome.Reason)
 	}
 	return result, nil
 }
 
-// exchangeIsMissing reports whether an exchange does not exist.
-func (s *session) exchangeIsMissing(name string) bool {
-	const durable, autoDelete, internal, noWait = true, false, false, false
-	err := s.withNewChannel(func(ch *amqp.Channel) error {
-		return ch.ExchangeDeclarePassive(name, amqp.ExchangeTopic, durable, autoDelete, internal, noWait, nil)
-	})
-	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Code == amqp.NotFound
-}
-
-// checkWritePermission returns an error if RabbitMQ denies messages for an exchange. It publishes a message in an AMQP transaction, and
-// rolls the transaction back. So RabbitMQ checks the permission, but no queue gets the message.
-func (s *session) checkWritePermission(exchange string) error {
-	err := s.withNewChannel(func(ch *amqp.Channel) error {
-		if err := ch.Tx(); err != nil {
-			return err
+// declareExchange declares the configured exchange. If no exchange type is configured, it only checks that the exchange exists. It can also
+// check that RabbitMQ accepts messages for it.
+func (s *session) declareExchange(checkPermission bool) error {
+	o := s.opts
+	err := s.request(func(ch *amqp.Channel) error {
+		if o.Exchange == "" || o.ExchangeType == "" {
+			return o.findExchange(ch)
 		}
-		if err := ch.Publish(exchange, "outbox-relay.test", false, false, amqp.Publishing{}); err != nil {
-			return err
-		}
-		return ch.TxRollback()
+		const durable, autoDelete, internal, noWait = true, false, false, false
+		return ch.ExchangeDeclare(o.Exchange, o.ExchangeType, durable, autoDelete, internal, noWait, nil)
 	})
-	if isTopicDenied(err) {
-		return nil // the user may publish with other routing keys
+	if err == nil && checkPermission {
+		err = s.request(o.checkWritePermission)
 	}
-	return err
+	if err != nil && !isTopicDenied(err) { // otherwise the user may publish with other routing keys
+		return o.explainExchangeError(err, s.endpoint.uri.Vhost)
+	}
+	return nil
 }
 
-// withNewChannel opens a channel on the session's connection, calls request with the channel, and closes it. The main channel
-// stays open if RabbitMQ denies the request.
-func (s *session) withNewChannel(request func(*amqp.Channel) error) error {
-	defer s.limitRequest().Stop()
-	ch, err := s.conn.Channel()
-	if err != nil {
+// findExchange returns an error if the configured exchange does not exist.
+func (o *Options) findExchange(ch *amqp.Channel) error {
+	if o.Exchange == "" { // the default exchange
+		return nil
+	}
+	return ch.ExchangeDeclarePassive(o.Exchange, amqp.ExchangeTopic, false, false, false, false, nil) // RabbitMQ looks only at the name
+}
+
+// checkWritePermission returns an error if RabbitMQ denies messages for the configured exchange. It publishes a message in an AMQP
+// transaction, and rolls the transaction back. So RabbitMQ checks the permission, but no queue gets the message.
+func (o *Options) checkWritePermission(ch *amqp.Channel) error {
+	if err := ch.Tx(); err != nil {
 		return err
 	}
-	err = request(ch)
-	_ = ch.Close() // already closed if RabbitMQ denied the request
-	return err
+	if err := ch.Publish(o.Exchange, "outbox-relay.test", false, false, amqp.Publishing{}); err != nil {
+		return err
+	}
+	return ch.TxRollback()
 }
 
-// measureConfirm publishes a message for a queue that does not exist, and returns the time until its confirm. It also checks that RabbitMQ
-// returns the message.
-func measureConfirm(ctx context.Context, s *session) (time.Duration, error) {
-	id := uuid.New()
-	m := &message{event: event.Event{ID: id}, dest: destination{routingKey: "outbox-relay doctor " + id.String()}}
-	began := time.Now()
-	err := s.publish(nil, m, amqp.Publishing{MessageId: id.String()})
+// request calls f with a channel of its own, because RabbitMQ closes the channel if it denies a request.
+func (s *session) request(f func(*amqp.Channel) error) error {
+	ch, err := s.conn.Channel()
 	if err != nil {
-		return 0, errors.New(errorText(err))
+		return fmt.Errorf("opening a channel: %w", err)
 	}
-	confirm := m.confirm.Load()
-	select {
-	case <-confirm.Done():
-	case <-s.lost:
-		return 0, errors.New(errorText(s.lossCause))
-	case <-ctx.Done():
-		return 0, fmt.Errorf("no confirm in %s", time.Since(began).Round(time.Millisecond))
-	}
-	took := time.Since(began)
-	switch {
-	case !confirm.Acked() && m.channel.IsClosed(): // the AMQP client reports a nack for each message without an answer
-		return 0, errors.New(errorText(s.awaitCloseCause(m.channel)))
-	case !confirm.Acked():
-		return 0, errors.New("RabbitMQ rejected the message (basic.nack)")
-	case !s.isReturned(m):
-		return 0, errors.New("a message without a queue was confirmed but not returned, so events without a queue would be lost")
-	}
-	return took, nil
+	defer func() { _ = ch.Close() }()
+	return f(ch)
 }

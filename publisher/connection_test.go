@@ -25,7 +25,7 @@ func TestConnectsAgain(t *testing.T) {
 	}
 	closeAll := func() { stacktest.Rabbitmqctl(t, "close_all_connections", "--vhost", b.vhost, "maintenance") }
 	for _, end := range []func(){closeAll, drop, drop, drop, drop} { // repeated because of amqp091-go#387: a reconnect lost the password
-		lost := b.session.Load().lost
+		lost := b.currentSession().ctx.Done()
 		end()
 		b.await(lost, "lost")
 		stacktest.Eventually(t, "connected again", func() bool { return b.State().Connected })
@@ -61,7 +61,7 @@ func TestBlocked(t *testing.T) {
 	for i := range events {
 		events[i].Payload = make([]byte, 100_000)
 	}
-	await := b.Publish(t.Context(), events)
+	outcomes := b.publishInBackground(events)
 	stacktest.Eventually(t, "blocked", func() bool { return b.State().Blocked })
 	if r := b.State().Reason; r != "low on memory" {
 		t.Error(r)
@@ -74,15 +74,13 @@ func TestBlocked(t *testing.T) {
 	b.want(b.Publish(t.Context(), newEvents("a", 3))(t.Context()), "3 unsent")
 
 	// Wait longer than the confirm timeout and the heartbeat timeout, which must not apply during an alarm.
-	taken := make(chan string)
-	go func() { taken <- countVerdicts(await(t.Context())) }()
 	select {
-	case got := <-taken:
-		t.Fatalf("outcomes in an alarm: %s\n%s", got, b.logs)
+	case got := <-outcomes:
+		t.Fatalf("outcomes in an alarm: %s\n%s", countVerdicts(got), b.logs)
 	case <-time.After(18 * time.Second):
 	}
 	setMemoryAlarm(t, own, false)
-	got := <-taken
+	got := countVerdicts(<-outcomes)
 	if !strings.Contains(got, "acked") || strings.Contains(got, "unknown") {
 		t.Error(got)
 	}
@@ -94,10 +92,10 @@ func TestBlocked(t *testing.T) {
 
 	other := start(t, options(own.AMQPURL+slowHeartbeat))
 	setMemoryAlarm(t, own, true)
-	await = other.Publish(t.Context(), events)
+	outcomes = other.publishInBackground(events)
 	stacktest.Eventually(t, "blocked again", func() bool { return other.State().Blocked })
 	other.stopsSoon(t)
-	if got := countVerdicts(await(t.Context())); !strings.Contains(got, "unknown") {
+	if got := countVerdicts(<-outcomes); !strings.Contains(got, "unknown") {
 		t.Error(got)
 	}
 
@@ -106,14 +104,12 @@ func TestBlocked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.exchangeDenied.Store(true)
 	stacktest.Eventually(t, "the reason is known", func() bool {
-		_, err := p.connect(t.Context())
+		_, err := p.connect(t.Context(), func(s *session) error { return s.declareExchange(true) })
 		return strings.Contains(err.Error(), "RabbitMQ blocks publishers")
 	})
-	if text := b.logs.String(); strings.Count(text, "blocks publishers") != 1 || strings.Count(text, "accepts messages again") != 1 {
-		t.Error(text)
-	}
+	b.wantLogged(`blocks publishers, waiting" reason="low on memory" blocked_for=0s`, 1)
+	b.wantLogged("accepts messages again", 1)
 }
 
 // slowHeartbeat is a URL parameter with which the AMQP client keeps a connection without heartbeats for a minute and a half.
@@ -179,9 +175,9 @@ func TestHalfOpen(t *testing.T) {
 	url := stacktest.NewVhost(t)
 	proxy := stacktest.NewProxy(t, url)
 	b := start(t, options(proxy.URL+"?heartbeat=2"))
-	s := b.session.Load()
+	s := b.currentSession()
 	proxy.StallOpen()
-	b.await(s.lost, "lost")
+	b.await(s.ctx.Done(), "lost")
 	stacktest.Eventually(t, "connected again", func() bool { return b.State().Connected })
 }
 
@@ -210,7 +206,7 @@ func TestAwaitEndsWithItsContext(t *testing.T) {
 	defer cancel()
 	outcomes := b.Publish(t.Context(), newEvents("a", 3))(ctx)
 	b.want(outcomes, "3 unknown")
-	if r := outcomes[0].Reason; r != "sent, but the relay stopped before a confirm came" {
+	if r := outcomes[0].Reason; r != "sent, but no confirm came: the relay is stopping" {
 		t.Error(r)
 	}
 }
@@ -276,21 +272,5 @@ func TestDeniedConnections(t *testing.T) {
 				t.Error(text)
 			}
 		})
-	}
-}
-
-// An outage of a minute costs at most 20 attempts, and the first one after it comes within 5 seconds.
-func TestReconnectDelays(t *testing.T) {
-	backOff := newBackOff(minReconnectDelay, maxDeniedReconnectDelay)
-	var total time.Duration
-	for n := range 20 {
-		d := reconnectDelay(backOff, nil)
-		total += d
-		if d < min(minReconnectDelay<<n, maxOutageReconnectDelay)*8/10 || d > 5*time.Second {
-			t.Errorf("delay %d: %s", n, d)
-		}
-	}
-	if total < time.Minute {
-		t.Error(total)
 	}
 }

@@ -47,9 +47,12 @@ func parseEndpoint(text string) (endpoint, error) {
 	return endpoint{url: text, uri: uri, redacted: redacted.String()}, nil
 }
 
-// tlsConfig returns the TLS settings for a new connection. It reads the files each time, because a certificate may have been renewed. If o
-// does not name a file, the URL's parameters are used (https://www.rabbitmq.com/docs/uri-query-parameters).
+// tlsConfig returns the TLS settings for a new connection, or nil. It reads the files each time, because a certificate may have been renewed.
+// If o does not name a file, the URL's parameters are used (https://www.rabbitmq.com/docs/uri-query-parameters).
 func (o *Options) tlsConfig(uri amqp.URI) (*tls.Config, error) {
+	if uri.Scheme != "amqps" {
+		return nil, nil
+	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(uri.ServerName, uri.Host)}
 	if name := cmp.Or(o.CAFile, uri.CACertFile); name != "" {
 		pem, err := os.ReadFile(name)

@@ -19,14 +19,10 @@ var (
 	errExchangeDenied = errors.New("RabbitMQ denies the configured exchange")
 )
 
-// explainedError adds an explanation for the user to an error: what the error means, and how to solve the problem.
-type explainedError struct {
-	explanation string
-	err         error
+// explain returns an error that tells the user what err means, and how to solve the problem.
+func explain(err error, format string, args ...any) error {
+	return fmt.Errorf("%s (%s)", fmt.Sprintf(format, args...), errorText(err))
 }
-
-func (e *explainedError) Error() string { return e.explanation + " (" + errorText(e.err) + ")" }
-func (e *explainedError) Unwrap() error { return e.err }
 
 // errorText returns the text of an error for logs and for the last_error column. If RabbitMQ has sent the error, the text begins with
 // RabbitMQ's reply code, such as 404. Errors that the AMQP client has created have no meaningful code.
@@ -39,6 +35,14 @@ func errorText(err error) string {
 		return e.Reason
 	}
 	return err.Error()
+}
+
+// replyCode returns the reply code of an error that RabbitMQ has sent, and 0 for other errors.
+func replyCode(err error) int {
+	if e, ok := err.(*amqp.Error); ok && e.Server { //nolint:errorlint // a wrapped error belongs to a request, and not to a message
+		return e.Code
+	}
+	return 0
 }
 
 // isClosedByPeer reports whether an attempt to connect may have failed because the server closed the connection. With TLS 1.3 a server can
@@ -54,52 +58,42 @@ func isClosedByPeer(err error) bool {
 // client put no password into their errors.
 func explainDialError(err error, uri amqp.URI) error {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return &explainedError{"RabbitMQ's certificate is signed by an unknown CA; set --amqp-ca-file to the CA's certificate", err}
-	}
-	if _, ok := errors.AsType[x509.HostnameError](err); ok {
-		return &explainedError{fmt.Sprintf("RabbitMQ's certificate is for another name than %q", uri.Host), err}
-	}
-	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
-		return &explainedError{"RabbitMQ's certificate has expired or is not valid yet (or this machine's clock is wrong)", err}
+		return explain(err, "RabbitMQ's certificate is signed by an unknown CA; set --amqp-ca-file to the CA's certificate")
 	}
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		return &explainedError{"the server does not use TLS at that port; the usual port for amqps is 5671", err}
+		return explain(err, "the server does not use TLS at that port; the usual port for amqps is 5671")
 	}
 	if uri.Scheme == "amqps" && isClosedByPeer(err) {
-		return &explainedError{"RabbitMQ closed the connection during the TLS handshake; it may require a client certificate (--amqp-cert-file)", err}
+		return explain(err, "RabbitMQ closed the connection during the TLS handshake; it may require a client certificate (--amqp-cert-file)")
 	}
 	e, ok := errors.AsType[*amqp.Error](err)
 	switch {
 	case !ok:
 		return err
 	case e.Code == amqp.AccessRefused:
-		return &explainedError{fmt.Sprintf("user %q is denied access: the name or password is wrong, or this user may only connect from "+
-			"RabbitMQ's own host", uri.Username), err}
+		return explain(err, "user %q is denied access: the name or password is wrong, or this user may only connect from "+
+			"RabbitMQ's own host", uri.Username)
 	case e.Code == amqp.NotAllowed:
-		return &explainedError{fmt.Sprintf("user %q can't connect to vhost %q: the vhost does not exist, the user has no permission for it, "+
-			"or a connection limit is reached", uri.Username, uri.Vhost), err}
+		return explain(err, "user %q can't connect to vhost %q: the vhost does not exist, the user has no permission for it, "+
+			"or a connection limit is reached", uri.Username, uri.Vhost)
 	}
-	return &explainedError{"the AMQP handshake failed; check that the port is RabbitMQ's, and whether the URL has to begin with amqp or amqps", err}
+	return explain(err, "the AMQP handshake failed; check that the port is RabbitMQ's, and whether the URL has to begin with amqp or amqps")
 }
 
 // explainExchangeError adds an explanation to the error of declaring or using the configured exchange.
 func (o *Options) explainExchangeError(err error, vhost string) error {
-	e, ok := errors.AsType[*amqp.Error](err)
-	if !ok || !e.Server {
-		return fmt.Errorf("checking exchange %q in vhost %q: %w", o.Exchange, vhost, err)
-	}
 	name := fmt.Sprintf("exchange %q in vhost %q", o.Exchange, vhost)
-	switch e.Code {
+	switch replyCode(err) {
 	case amqp.PreconditionFailed:
-		return &explainedError{fmt.Sprintf("%s is not a durable %s exchange; set --exchange-type to its type, or leave it empty to use the "+
-			"exchange as it is", name, o.ExchangeType), err}
+		return explain(err, "%s is not a durable %s exchange without arguments; set --exchange-type to its type, or leave it empty "+
+			"to use the exchange as it is", name, o.ExchangeType)
 	case amqp.NotFound:
-		return &explainedError{name + " does not exist; create it, or set --exchange-type so that the relay declares it", err}
+		return explain(err, "%s does not exist; create it, or set --exchange-type so that the relay declares it", name)
 	case amqp.AccessRefused:
-		return &explainedError{name + " can't be declared or used with this user's permissions; grant them, or leave --exchange-type " +
-			"empty if the exchange exists", err}
+		return explain(err, "%s can't be declared or used with this user's permissions; grant them, or leave --exchange-type "+
+			"empty if the exchange exists", name)
 	case amqp.CommandInvalid:
-		return &explainedError{fmt.Sprintf("%s can't be declared, because RabbitMQ does not support --exchange-type %q", name, o.ExchangeType), err}
+		return explain(err, "%s can't be declared, because RabbitMQ does not support --exchange-type %q", name, o.ExchangeType)
 	}
 	return fmt.Errorf("checking %s: %s", name, errorText(err))
 }
@@ -107,12 +101,11 @@ func (o *Options) explainExchangeError(err error, vhost string) error {
 // isCausedByEvent reports whether RabbitMQ closed a channel or a connection because of a message that was published on it.
 // CONNECTION_FORCED means a shutdown or an operator's command, and NOT_ALLOWED means a limit on channels.
 func isCausedByEvent(err error) bool {
-	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Server && e.Code != amqp.ConnectionForced && e.Code != amqp.NotAllowed
+	code := replyCode(err)
+	return code != 0 && code != amqp.ConnectionForced && code != amqp.NotAllowed
 }
 
-// isOnlyChannelClosed reports whether RabbitMQ closed only the channel, and not the connection, because of a message. If so, RabbitMQ
-// itself works.
+// isOnlyChannelClosed reports whether RabbitMQ closed only the channel, and not the connection, because of a message.
 func isOnlyChannelClosed(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
 	return ok && e.Recover && isCausedByEvent(err)
@@ -121,37 +114,33 @@ func isOnlyChannelClosed(err error) bool {
 // isTopicDenied reports whether RabbitMQ denied a message because the user has no permission for its routing key. In this case the user
 // may publish to the exchange with other routing keys (https://www.rabbitmq.com/docs/access-control#topic-authorisation).
 func isTopicDenied(err error) bool {
-	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && e.Code == amqp.AccessRefused && strings.Contains(e.Reason, "access to topic")
+	return replyCode(err) == amqp.AccessRefused && strings.Contains(errorText(err), "access to topic")
 }
 
 // isExchangeDenied reports whether RabbitMQ denied a message because its exchange is missing or forbidden.
 func isExchangeDenied(err error) bool {
-	e, ok := errors.AsType[*amqp.Error](err)
-	return ok && (e.Code == amqp.NotFound || e.Code == amqp.AccessRefused) && !isTopicDenied(err)
+	return (replyCode(err) == amqp.NotFound || replyCode(err) == amqp.AccessRefused) && !isTopicDenied(err)
 }
 
-func isConfirmTimeout(err error) bool { return errors.Is(err, errConfirmTimeout) }
-
 // deniedOutcome returns the outcome of an event because of which RabbitMQ closed a channel or a connection. cause is RabbitMQ's error.
-func deniedOutcome(e *event.Event, dest destination, vhost string, cause error) event.Outcome {
-	amqpErr, _ := errors.AsType[*amqp.Error](cause)
-	verdict, why, where := event.ClosedChannel, "RabbitMQ does not allow it for ", dest.String()
+func deniedOutcome(m *message, vhost string, cause error) event.Outcome {
+	verdict, why, where := event.ClosedChannel, "RabbitMQ does not allow it for ", m.dest.String()
 	if isExchangeDenied(cause) {
-		where = fmt.Sprintf("exchange %q", dest.exchange) // events with other routing keys get the same outcome
+		where = fmt.Sprintf("exchange %q", m.dest.exchange) // events with other routing keys get the same outcome
 	}
-	switch amqpErr.Code {
+	switch replyCode(cause) {
 	case amqp.NotFound:
 		why = "there is no such exchange: "
 	case amqp.AccessRefused:
 		why = "no permission to publish to "
-	case amqp.PreconditionFailed, amqp.FrameError, amqp.SyntaxError, amqp.UnexpectedFrame:
+	case amqp.PreconditionFailed:
 		verdict, why = event.Unsendable, "RabbitMQ can't accept it for "
-		if strings.Contains(amqpErr.Reason, "message size") {
-			why = fmt.Sprintf("its payload has %d bytes, which is more than RabbitMQ's setting max_message_size allows; for ", len(e.Payload))
+		if strings.Contains(errorText(cause), "message size") {
+			why = fmt.Sprintf("its payload has %d bytes, which is more than RabbitMQ's setting max_message_size allows; for ", len(m.Payload))
 		}
 	}
-	return event.Outcome{Verdict: verdict, Code: amqpErr.Code, Reason: fmt.Sprintf("%s%s in vhost %q (%s)", why, where, vhost, errorText(cause))}
+	reason := fmt.Sprintf("%s%s in vhost %q (%s)", why, where, vhost, errorText(cause))
+	return event.Outcome{Verdict: verdict, Code: replyCode(cause), Reason: reason}
 }
 
 // answerOutcome returns the outcome of an event that RabbitMQ has answered with an ack or a nack.
@@ -170,9 +159,5 @@ func answerOutcome(dest destination, isAcked, isReturned bool) event.Outcome {
 
 // unknownOutcome returns the outcome of an event that was sent but not confirmed. cause is the reason why no confirm came.
 func unknownOutcome(cause error) event.Outcome {
-	reason := "sent, but no confirm came: " + errorText(cause)
-	if errors.Is(cause, errStopping) {
-		reason = "sent, but the relay stopped before a confirm came"
-	}
-	return event.Outcome{Verdict: event.Unknown, Reason: reason}
+	return event.Outcome{Verdict: event.Unknown, Reason: "sent, but no confirm came: " + errorText(cause)}
 }

@@ -2,10 +2,9 @@ package publisher
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 
@@ -15,6 +14,14 @@ import (
 // headerPrefix is the prefix of the headers that the relay adds. If an event's own headers have this prefix, they are not sent.
 // The relay's headers are all strings, because some consumers, such as Watermill, refuse other types.
 const headerPrefix = "x-outbox-"
+
+// The AMQP client for Go closes its connection if it receives more than 32 levels of arrays and objects, or one with more than 8,192 values.
+const (
+	maxHeaderDepth  = 16
+	maxHeaderValues = 4096
+)
+
+var errComplexHeaders = fmt.Errorf("its headers have more than %d levels, or more than %d values in one array or object", maxHeaderDepth, maxHeaderValues)
 
 // isBrokerHeader reports whether RabbitMQ or one of its plugins records the history of a message in this header. Events have such headers
 // if a service copies them from a message that it has received. They are not sent, because RabbitMQ trusts their contents. For example, a
@@ -27,121 +34,98 @@ func isBrokerHeader(name string) bool {
 	return strings.HasPrefix(name, "x-first-death-") || strings.HasPrefix(name, "x-last-death-")
 }
 
-// parseHeaders parses an event's headers, which are a JSON object, and adds them to table. JSON objects in it become AMQP tables, and JSON
-// arrays become AMQP arrays. A number becomes an int64 or a float64, or a string if neither type can hold all its digits.
-func parseHeaders(table amqp.Table, object []byte) error {
+// parseHeaders converts an event's headers, which are a JSON object, to a table. It leaves out those that a producer may not set.
+func parseHeaders(object []byte) (amqp.Table, error) {
+	if len(object) == 0 {
+		return amqp.Table{}, nil
+	}
 	d := json.NewDecoder(bytes.NewReader(object))
 	d.UseNumber()
-	var members map[string]any // stays nil if the headers are null
+	var members map[string]any
 	if err := d.Decode(&members); err != nil {
-		return fmt.Errorf("its headers are not a JSON object: %w", err)
+		return nil, fmt.Errorf("its headers are not a JSON object: %w", err)
+	}
+	if members == nil { // JSON's null
+		return amqp.Table{}, nil
 	}
 	for name, v := range members {
 		if strings.HasPrefix(name, headerPrefix) || isBrokerHeader(name) {
-			continue
+			delete(members, name)
+		} else if _, isArray := v.([]any); !isArray && (name == "CC" || name == "BCC") { // https://www.rabbitmq.com/docs/sender-selected
+			return nil, fmt.Errorf("its header %q: RabbitMQ accepts only an array of routing keys here", name)
 		}
-		field, err := toHeaderField(v)
-		if err == nil {
-			err = checkHeader(name, field)
-		}
-		if err != nil {
-			return fmt.Errorf("its header %.40q: %w", name, err)
-		}
-		table[name] = field
 	}
-	return nil
+	_, err := toField(members, 0)
+	return members, err
 }
 
-// checkHeader returns an error if RabbitMQ would close the channel or the connection because of a header. This happens if the name of the
-// header is too long, or if the header CC or BCC is not an array (https://www.rabbitmq.com/docs/sender-selected).
-func checkHeader(name string, field any) error {
-	if _, isArray := field.([]any); !isArray && (name == "CC" || name == "BCC") {
-		return errors.New("RabbitMQ accepts only an array of routing keys here")
-	}
-	return checkShortString("name", name)
-}
-
-// toHeaderField converts a decoded JSON value to a type that the AMQP client can encode.
-func toHeaderField(v any) (any, error) {
-	switch v := v.(type) {
+// toField converts a decoded JSON value to a type that the AMQP client can encode. It changes arrays and objects in place. depth is the
+// number of these around the value.
+func toField(v any, depth int) (_ any, err error) {
+	values := 0
+	switch container := v.(type) {
 	case json.Number:
-		return toHeaderNumber(v.String()), nil
+		v = toHeaderNumber(container.String())
 	case []any:
-		for i := range v {
-			field, err := toHeaderField(v[i])
-			if err != nil {
-				return nil, err
-			}
-			v[i] = field
+		for i := 0; i < len(container) && err == nil; i++ {
+			container[i], err = toField(container[i], depth+1)
 		}
-		return v, nil
+		values = len(container)
 	case map[string]any:
-		for name := range v {
-			if err := checkShortString("name", name); err != nil {
-				return nil, err
+		for name := range container {
+			container[name], err = toField(container[name], depth+1)
+			if err = cmp.Or(err, checkShortString("its header's name", name)); err != nil {
+				break
 			}
-			field, err := toHeaderField(v[name])
-			if err != nil {
-				return nil, err
-			}
-			v[name] = field
 		}
-		return amqp.Table(v), nil
-	default: // string, bool or nil
-		return v, nil
+		v, values = amqp.Table(container), len(container)
 	}
+	if depth > maxHeaderDepth || values > maxHeaderValues {
+		return nil, errComplexHeaders
+	}
+	return v, err
 }
 
-// toHeaderNumber converts a JSON number to an int64 or a float64. If neither type can hold all its digits, toHeaderNumber returns the text
-// unchanged.
+// toHeaderNumber converts a number, which PostgreSQL writes without an exponent, to an int64 or a float64. If neither type can hold all its
+// digits, it returns the text.
 func toHeaderNumber(text string) any {
 	if i, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return i
 	}
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil || significantDigits(strconv.FormatFloat(f, 'e', -1, 64)) != significantDigits(text) {
+	if err != nil || strings.TrimRight(strconv.FormatFloat(f, 'f', -1, 64), "0.") != strings.TrimRight(text, "0.") {
 		return text
 	}
 	return f
 }
 
-// significantDigits returns the digits of a number without the sign, the decimal point, the exponent, and zeros at either end. For example,
-// it returns "15" for 0.0150 and for -1.5e3. If a number and the nearest float64 have the same significant digits, they are equal, because
-// two numbers that are so close do not differ in the sign or the exponent.
-func significantDigits(number string) string {
-	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
-	mantissa = strings.ReplaceAll(strings.TrimPrefix(mantissa, "-"), ".", "")
-	return strings.Trim(mantissa, "0")
-}
-
-// tableSize returns the size in bytes that a table has in a message (AMQP 0-9-1, 4.2.5.5, with RabbitMQ's field types).
-func tableSize(t amqp.Table) int {
-	size := 4
-	for name, v := range t {
-		size += 1 + len(name) + fieldSize(v)
-	}
-	return size
-}
-
-// fieldSize returns the size in bytes that the value of a header has in a message.
+// fieldSize returns the size in bytes that a result of toField has in a message (AMQP 0-9-1, 4.2.5.5, with RabbitMQ's field types).
 func fieldSize(v any) int {
+	size := 5 // the type and the length
 	switch v := v.(type) {
 	case nil:
 		return 1
 	case bool:
 		return 2
-	case string:
-		return 5 + len(v)
-	case []any:
-		size := 5
-		for _, v := range v {
-			size += fieldSize(v)
-		}
-		return size
-	case amqp.Table:
-		return 1 + tableSize(v)
 	case int64, float64:
 		return 9
+	case string:
+		size += len(v)
+	case []any:
+		for _, element := range v {
+			size += fieldSize(element)
+		}
+	case amqp.Table:
+		for name, member := range v {
+			size += 1 + len(name) + fieldSize(member)
+		}
 	}
-	return math.MaxInt32 // impossible, because JSON has no other types
+	return size
+}
+
+// hasDelay reports whether there is a header x-delay with which the plugin for delayed messages keeps a message: a number of milliseconds,
+// or a string that contains one. The plugin sends messages with a delay of more than 32 bits at once.
+func hasDelay(headers amqp.Table) bool {
+	delay, err := strconv.ParseFloat(fmt.Sprint(headers["x-delay"]), 64)
+	return err == nil && delay >= 1 && delay < 1<<32
 }

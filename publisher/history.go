@@ -12,30 +12,18 @@ import (
 const (
 	// denialLifetime is how long the denial of an exchange also applies to other events.
 	denialLifetime = time.Second
-
-	// These limit the memory. A forgotten exchange costs another use of a spare channel, and a forgotten suspect may close the main channel.
-	maxExchanges = 10_000
-	maxSuspects  = 100_000
-)
-
-// risk says what RabbitMQ may close or block because of an event.
-type risk uint8
-
-const (
-	noRisk risk = iota
-	channelRisk
-	connectionRisk
+	// maxHistory limits the entries of each map. A forgotten entry costs a delay or duplicates.
+	maxHistory = 50_000
 )
 
 // history remembers how RabbitMQ has answered, in order to choose the channel for an event. Any goroutine may call its methods.
 type history struct {
-	configured string // the configured exchange, which counts as working because connecting checks it
-
-	mu       sync.Mutex
-	working  map[string]bool    // exchanges that have confirmed an event
-	denied   map[string]denial  // exchanges that are missing or forbidden
-	silent   map[string]bool    // event types that had no confirm when one timed out, and have had none since
-	suspects map[uuid.UUID]risk // events that had no confirm when RabbitMQ closed their channel or connection, and have had none since
+	mu         sync.Mutex
+	configured string             // the configured exchange, which counts as working because connecting checks it
+	working    map[string]bool    // exchanges that have confirmed an event
+	denied     map[string]*denial // exchanges that are missing or forbidden
+	riskyTypes map[string]bool    // event types that may have closed or blocked a channel, and have had no confirm since
+	suspects   map[uuid.UUID]bool // events that may have closed the connection, and have had no confirm since
 }
 
 // denial is the outcome of the events for an exchange that RabbitMQ has denied.
@@ -44,23 +32,20 @@ type denial struct {
 	until   time.Time
 }
 
-func newHistory(configured string) *history {
-	return &history{
-		configured: configured, working: map[string]bool{}, denied: map[string]denial{}, silent: map[string]bool{}, suspects: map[uuid.UUID]risk{},
-	}
-}
-
-// assess returns the risk of sending an event to an exchange, or the event's outcome if RabbitMQ has just denied the exchange.
-func (h *history) assess(e *event.Event, exchange string) (risk, *event.Outcome) {
+// assess reports whether an event needs a spare channel. If RabbitMQ has just denied its exchange, assess returns the event's outcome.
+func (h *history) assess(e *event.Event, exchange string) (isRisky bool, denied *event.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if d, ok := h.denied[exchange]; ok && time.Now().Before(d.until) {
-		return noRisk, new(d.outcome)
+	if d := h.denied[exchange]; d != nil && time.Now().Before(d.until) {
+		return true, &d.outcome
 	}
-	if (exchange == h.configured || h.working[exchange]) && !h.silent[e.Type] {
-		return h.suspects[e.ID], nil
-	}
-	return max(h.suspects[e.ID], channelRisk), nil
+	return exchange != h.configured && !h.working[exchange] || h.riskyTypes[e.Type] || h.suspects[e.ID], nil
+}
+
+func (h *history) isSuspect(id uuid.UUID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.suspects[id]
 }
 
 // recordConfirm records that RabbitMQ has answered an event with an ack or a nack.
@@ -68,35 +53,16 @@ func (h *history) recordConfirm(e *event.Event, exchange string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.suspects, e.ID)
-	delete(h.silent, e.Type)
+	delete(h.riskyTypes, e.Type)
 	delete(h.denied, exchange)
-	putLimited(h.working, exchange, true, maxExchanges)
+	put(&h.working, exchange, true)
 }
 
-// recordSuspect records that an event had no confirm when RabbitMQ closed its channel or connection with the error cause.
-func (h *history) recordSuspect(id uuid.UUID, cause error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	r := connectionRisk
-	if isOnlyChannelClosed(cause) {
-		r = channelRisk
-	}
-	putLimited(h.suspects, id, r, maxSuspects)
-}
-
-// recordSilence records that an event of a type had no confirm when one timed out. Its queue may block the channel that it is sent on.
-func (h *history) recordSilence(eventType string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	putLimited(h.silent, eventType, true, maxSuspects)
-}
-
-// recordDenial records that an exchange is missing or forbidden.
 func (h *history) recordDenial(exchange string, o event.Outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.working, exchange)
-	putLimited(h.denied, exchange, denial{o, time.Now().Add(denialLifetime)}, maxExchanges)
+	put(&h.denied, exchange, &denial{o, time.Now().Add(denialLifetime)})
 }
 
 func (h *history) forgetWorkingExchanges() {
@@ -105,13 +71,22 @@ func (h *history) forgetWorkingExchanges() {
 	clear(h.working)
 }
 
-// putLimited sets a key of m. If m then has more than limit keys, it deletes a random one.
-func putLimited[K comparable, V any](m map[K]V, key K, value V, limit int) {
-	if m[key] = value; len(m) <= limit {
-		return
+func (h *history) recordRiskyType(eventType string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	put(&h.riskyTypes, eventType, true)
+}
+
+func (h *history) recordSuspect(id uuid.UUID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	put(&h.suspects, id, true)
+}
+
+// put sets a key of a map. If the map is nil or full, it begins a new one.
+func put[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil || len(*m) >= maxHistory {
+		*m = map[K]V{}
 	}
-	for other := range m {
-		delete(m, other)
-		return
-	}
+	(*m)[key] = value
 }

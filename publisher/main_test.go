@@ -82,6 +82,46 @@ func run(tb testing.TB, o Options) *fixture {
 	return b
 }
 
+// currentSession returns nil if there is no connection.
+func (b *fixture) currentSession() *session {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.session
+}
+
+func (s *session) mainChannel() *channel {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.main
+}
+
+func (s *session) countInFlight() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.inFlight)
+}
+
+func (s *session) countOnSpares() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, d := range s.inFlight {
+		if d.channel != s.main {
+			n++
+		}
+	}
+	return n
+}
+
+// defaultFrameMax is RabbitMQ's default for frame_max.
+const defaultFrameMax = 131072
+
+// build returns the message of an event for the exchange "outbox" and the default routing key.
+func build(e *event.Event) (_ amqp.Publishing, err error) {
+	m := message{Event: e}
+	m.dest, m.usual, _ = router{"outbox", func(e *event.Event) (string, error) { return e.Type, nil }}.route(e)
+	return m.content(defaultFrameMax)
+}
+
 // denial waits until connecting has failed, and returns the reason. It ignores a timeout, which only shows that the machine is slow.
 func (b *fixture) denial() (reason string) {
 	b.tb.Helper()
@@ -139,6 +179,13 @@ func (b *fixture) publish(events ...event.Event) []event.Outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*stacktest.Timeout)
 	defer cancel()
 	return b.Publish(ctx, events)(ctx)
+}
+
+// publishInBackground sends the events on a goroutine, and returns a channel for their outcomes.
+func (b *fixture) publishInBackground(events []event.Event) <-chan []event.Outcome {
+	outcomes := make(chan []event.Outcome, 1)
+	go func() { outcomes <- b.publish(events...) }()
+	return outcomes
 }
 
 // countVerdicts returns how often each verdict occurs, as in "2 acked, 1 nacked".

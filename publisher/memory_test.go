@@ -40,13 +40,13 @@ func TestIdlePublisherNeedsLittleMemory(t *testing.T) { // not parallel, because
 
 func TestReturnsOfOneReadFitTheirChannel(t *testing.T) {
 	t.Parallel()
-	_, smallest, err := newMessageBuilder("", nil).build(&event.Event{RoutingKey: new("")}, 0)
+	smallest, err := build(&event.Event{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	const returnFrame, tlsRecord = 17 + len("NO_ROUTE"), 16 << 10
 	const headerFrame = 8 + 14 // without any property
-	size := returnFrame + headerFrame + tableSize(smallest.Headers) + len(smallest.MessageId)
+	size := returnFrame + headerFrame + fieldSize(smallest.Headers) - 1 + len(smallest.MessageId)
 	if n := (tlsRecord+maxReadSize)/size + 1; n > maxReturns {
 		t.Errorf("one read can complete %d returns of %d bytes", n, size)
 	}

@@ -136,19 +136,26 @@ func TestReturnsAreCountedExactly(t *testing.T) {
 	}
 }
 
-func TestSameEventTwiceInFlight(t *testing.T) {
+// Two outboxes may contain the same id.
+func TestSameIDInTwoOutboxes(t *testing.T) {
 	t.Parallel()
-	b := start(t, options(stacktest.NewVhost(t)))
-	e := newEvents("a", 1)[0]
-	b.want(b.publish(e, e), "2 returned")
+	url := stacktest.NewVhost(t)
+	b := start(t, options(url))
+	declareQueue(t, openChannel(t, url), "yes", "outbox", "yes", nil)
+	events := slices.Repeat(newEvents("yes", 1), 3)
+	events[1].Outbox, events[1].Type = "second", "no"
+	events[2].Outbox = "third"
+	outcomes := b.publish(events...)
+	b.want(outcomes, "2 acked, 1 returned")
+	b.want(outcomes[1:2], "1 returned")
 }
 
-// Two outboxes may contain the same id. And an event may be sent again while the confirm of an abandoned Await is still on its way.
+// An event may be published again while the confirm of an abandoned Await is still on its way.
 func TestReturnBelongsToItsOwnSend(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
 	proxy := stacktest.NewProxy(t, url)
-	b := start(t, options(proxy.URL))
+	b := start(t, options(proxy.URL+slowHeartbeat))
 	declareQueue(t, openChannel(t, url), "yes", "outbox", "yes", nil)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -157,12 +164,21 @@ func TestReturnBelongsToItsOwnSend(t *testing.T) {
 		proxy.Stall()
 		b.want(b.Publish(t.Context(), events)(ended), "1 unknown")
 		events[0].Type = test.second
-		await := b.Publish(t.Context(), events)
+		b.want(b.publish(events...), "1 unsent")
 		proxy.Resume(t)
-		b.want(await(t.Context()), test.want)
-		stacktest.Eventually(t, "the first send is forgotten", func() bool { return !b.session.Load().isOnMainChannel(events[0].ID) })
-		b.want(b.publish(events...), test.want)
+		b.want(b.publishAll(events), test.want)
 	}
+}
+
+func TestAbandonedMessagesAreForgotten(t *testing.T) {
+	t.Parallel()
+	b := start(t, options(stacktest.NewVhost(t)))
+	b.Publish(t.Context(), newEvents("a", 3))
+	s := b.currentSession()
+	stacktest.Eventually(t, "none is in flight", func() bool {
+		s.oldestUnanswered()
+		return s.countInFlight() == 0
+	})
 }
 
 // The main channel is replaced while events are in flight, and none of them loses its confirm.
@@ -173,21 +189,18 @@ func TestNacksReplaceTheMainChannel(t *testing.T) {
 	b, ch := start(t, options(proxy.URL)), openChannel(t, url)
 	declareQueue(t, ch, "full", "outbox", "full", amqp.Table{"x-max-length": int32(0), "x-overflow": "reject-publish"})
 	declareQueue(t, ch, "fine", "outbox", "fine", nil)
-	s, sent := b.session.Load(), 0
-	for range 2 {
-		old := s.mainChannel()
+	s, sent := b.currentSession(), 100
+	first := s.mainChannel()
+	inFlight := b.Publish(t.Context(), newEvents("fine", 100))
+	stacktest.Eventually(t, "the first channel is closed, after two replacements", func() bool {
 		b.want(b.publish(newEvents("full", 1)...), "1 nacked")
-		inFlight := b.Publish(t.Context(), newEvents("fine", 100))
-		stacktest.Eventually(t, "the old channel is closed", func() bool {
-			next := b.Publish(t.Context(), newEvents("fine", 100))
-			b.want(inFlight(t.Context()), "100 acked")
-			inFlight, sent = next, sent+100
-			return isClosed(old.closed)
-		})
+		next := b.Publish(t.Context(), newEvents("fine", 100))
 		b.want(inFlight(t.Context()), "100 acked")
-		sent += 100
-	}
-	if n := queueLength(t, ch, "fine"); n != sent || b.session.Load() != s {
+		inFlight, sent = next, sent+100
+		return first.IsClosed()
+	})
+	b.want(inFlight(t.Context()), "100 acked")
+	if n := queueLength(t, ch, "fine"); n != sent || b.currentSession() != s {
 		t.Errorf("%d messages for %d events, or a new connection", n, sent)
 	}
 }

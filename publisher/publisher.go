@@ -1,5 +1,5 @@
 // Package publisher publishes events to RabbitMQ, and returns the outcome of each. It keeps the connection, waits for the confirms, and
-// interprets RabbitMQ's errors. It does not use the outbox table, and retries no event. Many outboxes can share one Publisher.
+// interprets RabbitMQ's errors. It does not use the outbox table, and plans no retries. Many outboxes can share one Publisher.
 //
 // # Outcomes
 //
@@ -16,12 +16,12 @@
 // message it was, and the confirms of the other messages are lost. So events that may be denied are kept apart from the others:
 //
 //   - Events for the configured exchange, and for exchanges that have confirmed an event, share the main channel.
-//   - Events for other exchanges, and the unconfirmed events of a channel that RabbitMQ has closed, are sent alone on a spare channel.
-//     Only an event that was alone is blamed for a closed channel. An event that finds no spare channel soon is Unsent.
-//   - After a confirm timeout, events of the unconfirmed types are sent alone, too, until one of their type is confirmed. A quorum queue
-//     without a majority blocks the channel that publishes to it.
+//   - Events for other exchanges, and the unconfirmed events of a closed main channel, are sent alone on a spare channel. Only an event
+//     that was alone is blamed for a closed channel. An event that finds no spare channel soon is handed back.
+//   - If an event has closed its channel, or had no confirm when one timed out, events of its type are sent alone until one is confirmed.
+//     A quorum queue without a majority blocks the channel that publishes to it.
 //   - If RabbitMQ denies an exchange, other events for it get the same outcome for a second, without being sent.
-//   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on one spare channel. An event is
+//   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events are sent alone, one after another. An event is
 //     blamed if this happens again during its turn.
 //
 // Messages keep the order of the events only within one call of Publish, and only on the main channel.
@@ -34,7 +34,6 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -70,19 +69,15 @@ type Options struct {
 // Publisher publishes events to RabbitMQ. Use New to create one. Run may be called only once. Any goroutine may call the
 // other methods.
 type Publisher struct {
-	opts    Options
-	builder *messageBuilder // converts events to messages; hold sendLock while you call its method build
-	// sendLock contains a value while a message is built and written. It is no sync.Mutex, because the wait for it has to end with a context.
-	sendLock chan struct{}
-	history  *history
+	opts         Options
+	router       router
+	history      history
+	nextEndpoint int // index of the URL to try first; only the goroutine that connects uses it
 
-	session        atomic.Pointer[session] // nil if there is no connection
-	exchangeDenied atomic.Bool             // whether RabbitMQ has denied a message for Options.Exchange, and may still do so
-	nextEndpoint   int                     // index of the URL to try first; only the goroutine that connects uses it
-
-	mu    sync.Mutex
-	state State
-	ready chan struct{} // closed while events can be published
+	mu      sync.Mutex
+	session *session // nil if there is no connection
+	state   State
+	ready   chan struct{} // closed while events can be published
 }
 
 // State is the state of the connection, for readiness and metrics.
@@ -95,21 +90,14 @@ type State struct {
 // ready reports whether events can be published.
 func (s State) ready() bool { return s.Connected && !s.Blocked }
 
-// Await waits for the outcomes of the events of one call of Publish, and returns them in the order of these events. If ctx is done first,
-// Await returns at once, events without a confirm have the outcome Unknown, and no more of the events are sent. Any goroutine may call it.
+// Await sends the events of one call of Publish that need a spare channel, waits for all outcomes, and returns them in the order of the
+// events. If ctx is done first, events without a confirm have the outcome Unknown. ctx should outlast that of Publish. Call an Await once.
 type Await = func(ctx context.Context) []event.Outcome
 
 // New returns a Publisher that is not connected yet. It returns an error if a URL, a file for TLS or the routing key template is wrong.
 func New(o Options) (*Publisher, error) {
-	p := &Publisher{
-		opts: o, sendLock: make(chan struct{}, 1), history: newHistory(o.Exchange),
-		state: State{Reason: "not connected yet"}, ready: make(chan struct{}),
-	}
 	endpoints, err := o.readEndpoints()
 	for i, ep := range endpoints {
-		if ep.uri.Scheme != "amqps" {
-			continue
-		}
 		if _, tlsErr := o.tlsConfig(ep.uri); tlsErr != nil {
 			err = errors.Join(err, fmt.Errorf("URL number %d: %w", i+1, tlsErr))
 		}
@@ -121,11 +109,13 @@ func New(o Options) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.builder = newMessageBuilder(o.Exchange, routingKey)
-	return p, nil
+	return &Publisher{
+		opts: o, router: router{o.Exchange, routingKey}, history: history{configured: o.Exchange},
+		state: State{Reason: "not connected yet"}, ready: make(chan struct{}),
+	}, nil
 }
 
-// State returns the current state. Any goroutine may call it.
+// State returns the current state.
 func (p *Publisher) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -139,44 +129,55 @@ func (p *Publisher) Ready() <-chan struct{} {
 	return p.ready
 }
 
-// Destination returns the exchange and the routing key that an event is published with. Any goroutine may call it.
+// setState sets the session, which is nil if there is no connection, and the state.
+func (p *Publisher) setState(s *session, state State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch wasReady := p.state.ready(); {
+	case state.ready() && !wasReady:
+		close(p.ready)
+	case wasReady && !state.ready():
+		p.ready = make(chan struct{})
+	}
+	p.session, p.state = s, state
+}
+
+// Destination returns the exchange and the routing key that an event is published with.
 func (p *Publisher) Destination(e *event.Event) (exchange, routingKey string) {
-	dest, _ := p.builder.resolveDestination(e) // ignore an error in the routing key template, because the event's outcome contains it
+	dest, _, _ := p.router.route(e) // ignore an error in the routing key template, because the event's outcome contains it
 	return dest.exchange, dest.routingKey
 }
 
-// Publish sends each event at most once. It never waits for a confirm or a spare channel, only for room in the write buffer of about 1 MiB.
-// Events that need a spare channel are sent in the background, so ctx has to last until Await has returned. When ctx is done, the
-// connection is lost, or RabbitMQ blocks publishers, the remaining events have the outcome Unsent. The end of ctx affects no other call.
+// Publish sends events. It never waits for a confirm or a spare channel, only for room in the write buffer of about 1 MiB. When ctx is done,
+// the connection is lost, or RabbitMQ blocks publishers, the remaining events have the outcome Unsent. The end of ctx affects no other call.
+// Do not change the events before Await has returned.
 func (p *Publisher) Publish(ctx context.Context, events []event.Event) Await {
-	s := p.session.Load()
+	p.mu.Lock()
+	s, state := p.session, p.state
+	p.mu.Unlock()
 	if s == nil {
-		outcomes := slices.Repeat([]event.Outcome{{Verdict: event.Unsent, Reason: "not connected to RabbitMQ: " + p.State().Reason}}, len(events))
+		outcomes := slices.Repeat([]event.Outcome{{Verdict: event.Unsent, Reason: "not connected to RabbitMQ: " + state.Reason}}, len(events))
 		return func(context.Context) []event.Outcome { return outcomes }
 	}
-	ctx, stopSending := context.WithCancel(ctx)
-	b := &batch{Publisher: p, session: s, messages: make([]message, len(events))}
-	var postponed []*message
+	s.socket.beginBatch()
+	defer s.socket.endBatch()
+	batch := make([]message, len(events))
 	for i := range events {
-		m := &b.messages[i]
-		m.event = events[i]
-		if b.sendUnlessAlone(ctx, m) != nil {
-			postponed = append(postponed, m)
+		m := &batch[i]
+		m.Event, m.ctx = &events[i], ctx
+		var err error
+		if m.dest, m.usual, err = p.router.route(m.Event); err != nil {
+			m.outcome = event.Outcome{Verdict: event.Unsendable, Reason: err.Error()}
+		} else {
+			s.sendUnlessRisky(m)
 		}
 	}
-	// This goroutine goes on if Await returns early, because the channels must learn which messages are no longer in flight.
-	finished := make(chan struct{})
-	go func() {
-		defer close(finished)
-		defer stopSending()
-		b.finish(ctx, postponed)
-	}()
 	return func(ctx context.Context) []event.Outcome {
-		select {
-		case <-finished:
-		case <-ctx.Done():
-			stopSending()
+		s.finish(ctx, batch)
+		outcomes := make([]event.Outcome, len(batch))
+		for i := range batch {
+			outcomes[i] = batch[i].outcome
 		}
-		return b.outcomes()
+		return outcomes
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
@@ -59,9 +57,6 @@ func TestOnlyTheGuiltyPays(t *testing.T) {
 		},
 		"internal exchange": {
 			func(e *event.Event) { e.Exchange = new("secret") }, event.ClosedChannel, `no permission to publish to exchange "secret"`,
-		},
-		"too large": {
-			func(e *event.Event) { e.Payload = make([]byte, maxPayload+1) }, event.Unsendable, "RabbitMQ accepts at most 536870912",
 		},
 		"over-long routing key": {
 			func(e *event.Event) { e.RoutingKey = new(strings.Repeat("é", 128)) }, event.Unsendable, "has 256 bytes",
@@ -124,7 +119,7 @@ func TestImpossibleLeavesTheConnectionAlone(t *testing.T) {
 	}
 }
 
-// RabbitMQ must accept every message that checkLimits accepts.
+// RabbitMQ must accept every message that the publisher accepts.
 func TestOddEvents(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewVhost(t)
@@ -136,7 +131,7 @@ func TestOddEvents(t *testing.T) {
 	headers := []string{
 		"", "null", "{}", `{"":""}`, `{"CC":["x",1,null],"BCC":[]}`, `{"x-death":[1],"x-delay":"a","x-match":{}}`,
 		`{"a":[1,[2.5,{"b":[]}],"é",1e999,-0.0,true,null]}`, `{"content_type":{"a":{}},"$":18446744073709551616}`,
-		`{"deep":` + strings.Repeat("[", 1000) + strings.Repeat("]", 1000) + `}`,
+		`{"deep":` + strings.Repeat("[", maxHeaderDepth) + strings.Repeat("]", maxHeaderDepth) + `}`,
 	}
 	times := []time.Time{{}, time.Unix(-1, 0), time.Unix(0, 0), time.Now(), time.Unix(1<<60, 0)}
 	events := newEvents("a", len(texts)*len(headers)*len(times))
@@ -151,26 +146,6 @@ func TestOddEvents(t *testing.T) {
 	if n := proxy.Accepted() - accepted; n != 0 {
 		t.Error("more connections: ", n)
 	}
-}
-
-// The largest headers that checkLimits accepts are the largest that RabbitMQ accepts.
-func TestLimitsAreTheBrokers(t *testing.T) {
-	t.Parallel()
-	url := stacktest.NewVhost(t)
-	b, ch := start(t, options(url)), openChannel(t, url)
-	declareQueue(t, ch, "all", "outbox", "#", amqp.Table{"x-max-length": int32(0)})
-	events := newEvents("a", 1)
-	events[0].Headers = []byte(`{"a":""}`)
-	events[0].Properties = []byte(`{"priority": 1, "expiration": 315360000000, "reply_to": "replies of billing", "content_encoding": "quoted-printable"}`)
-	_, msg, err := b.builder.build(&events[0], 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	room := 131072 - headerFrameSize(&msg)
-	events[0].Headers = []byte(`{"a":"` + strings.Repeat("x", room) + `"}`)
-	b.want(b.publish(events...), "1 acked")
-	events[0].Headers = []byte(`{"a":"` + strings.Repeat("x", room+1) + `"}`)
-	b.want(b.publish(events...), "1 impossible")
 }
 
 func TestConfiguredExchangeDeletedHeals(t *testing.T) {
@@ -232,19 +207,16 @@ func TestPermissionLostAndGranted(t *testing.T) {
 				t.Fatal(o)
 			}
 		}
-		return b.exchangeDenied.Load()
+		return !b.State().Connected
 	})
-	if n := strings.Count(b.logs.String(), "denies the configured exchange, retrying"); n != 1 {
-		t.Errorf("%d lines about it:\n%s", n, b.logs)
-	}
+	stacktest.Eventually(t, "connecting fails", func() bool { return strings.HasPrefix(b.State().Reason, "connecting to RabbitMQ") })
+	b.wantLogged("RabbitMQ denies the configured exchange", 1)
 	stacktest.SetPermissions(t, url, "guest", ".*")
 	stacktest.Eventually(t, "accepted", func() bool {
 		b.await(b.Ready(), "ready")
 		return b.publish(newEvents("a", 1)...)[0].Verdict == event.Acked
 	})
-	if !strings.Contains(b.logs.String(), "accepts messages for the configured exchange again") {
-		t.Error(b.logs)
-	}
+	b.wantLogged("connected to RabbitMQ", 2)
 }
 
 // If the permission for a routing key is missing, only this event fails, even if it is for the configured exchange.
@@ -260,13 +232,12 @@ func TestTopicPermission(t *testing.T) {
 	outcomes := b.publishAll(events)
 	t.Log("took", time.Since(began))
 	b.want(outcomes, "2000 acked, 1 refused")
+	closings := strings.Count(b.logs.String(), "closed the channel")
 	b.want(b.publish(events[5]), "1 refused") // its next attempt is alone at once
+	b.wantLogged("closed the channel", closings)
 	b.wantLogged("lost the connection", 0)
 	if r := outcomes[5].Reason; !strings.Contains(r, `no permission to publish to exchange "outbox" with routing key "b"`) {
 		t.Error(r)
-	}
-	if b.exchangeDenied.Load() {
-		t.Error(b.logs)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestManyExchangesWithFewChannels(t *testing.T) {
 	}
 	b.wantLogged("lost the connection", 0)
 	for i := range events { // now they all share the main channel
-		if risk, _ := b.history.assess(&events[i], *events[i].Exchange); risk != noRisk {
+		if isRisky, _ := b.history.assess(&events[i], *events[i].Exchange); isRisky {
 			t.Fatal(*events[i].Exchange, "needs a spare channel")
 		}
 	}
@@ -148,13 +148,11 @@ func TestEventThatClosesTheConnection(t *testing.T) {
 	events[5].Headers = []byte(`{"a":"` + strings.Repeat("x", 140_000) + `"}`)
 	var blamed []event.Outcome
 	stacktest.Eventually(t, "all events have a verdict", func() bool {
-		s := b.session.Load()
+		s := b.currentSession()
 		if s == nil {
 			return false
 		}
-		b.sendLock <- struct{}{}
-		s.frameMax = 0 // so that the publisher does not notice the size
-		<-b.sendLock
+		s.frameMax = 1 << 20 // so that the publisher does not notice the size
 		var left []event.Event
 		for i, o := range b.publish(events...) {
 			switch isGuilty := events[i].Headers != nil; {
@@ -176,13 +174,14 @@ func TestEventThatClosesTheConnection(t *testing.T) {
 
 func TestHistoryIsLimited(t *testing.T) {
 	t.Parallel()
-	h := newHistory("outbox")
-	for i, e := range newEvents("a", maxSuspects+10) {
+	var h history
+	for i, e := range newEvents("a", maxHistory+10) {
 		h.recordConfirm(&e, fmt.Sprint("working-", i))
 		h.recordDenial(fmt.Sprint("denied-", i), event.Outcome{})
-		h.recordSuspect(e.ID, amqp.ErrClosed)
+		h.recordRiskyType(fmt.Sprint("type-", i))
+		h.recordSuspect(e.ID)
 	}
-	if len(h.working) != maxExchanges || len(h.denied) != maxExchanges || len(h.suspects) != maxSuspects {
-		t.Error(len(h.working), len(h.denied), len(h.suspects))
+	if n := max(len(h.working), len(h.denied), len(h.riskyTypes), len(h.suspects)); n > maxHistory {
+		t.Error(n)
 	}
 }

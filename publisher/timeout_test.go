@@ -40,7 +40,7 @@ func TestConfirmTimeout(t *testing.T) {
 	o.URLs, o.ConfirmTimeout = urls(first.URL+slowHeartbeat, second.URL+slowHeartbeat), 5*time.Second
 	b := start(t, o)
 	wake := b.stuckQueue(t, url)
-	s, accepted := b.session.Load(), second.Accepted()
+	s, accepted := b.currentSession(), second.Accepted()
 	await := b.Publish(t.Context(), append(newEvents("stuck", 1), newEvents("fine", 3)...))
 	<-time.After(o.ConfirmTimeout / 2)
 	younger := b.publish(newEvents("stuck", 1)...)[0]
@@ -49,7 +49,7 @@ func TestConfirmTimeout(t *testing.T) {
 	if !outcomes[0].TimedOut || younger.TimedOut || younger.Verdict > event.Unknown {
 		t.Errorf("the oldest event: %+v; a younger one: %+v", outcomes[0], younger)
 	}
-	stacktest.Eventually(t, "connected again", func() bool { return b.session.Load() != s && b.State().Connected })
+	stacktest.Eventually(t, "connected again", func() bool { return b.currentSession() != s && b.State().Connected })
 	if second.Accepted() == accepted {
 		t.Error("the next URL was not tried")
 	}
@@ -85,10 +85,10 @@ func TestNoSpareChannel(t *testing.T) {
 	for i := range spareChannels + 3 {
 		events[i].Exchange = new("") // which has not confirmed an event yet
 	}
-	await := b.Publish(t.Context(), events)
+	first := b.publishInBackground(events)
 	ch := openChannel(t, url)
 	stacktest.Eventually(t, "the other events arrive", func() bool { return queueLength(t, ch, "fine") == 10 })
-	stacktest.Eventually(t, "all spare channels are taken", func() bool { return len(b.session.Load().spares) == 0 })
+	stacktest.Eventually(t, "all spare channels are taken", func() bool { return b.currentSession().countOnSpares() == spareChannels })
 	more := newEvents("fine", 2)
 	more[0].Exchange = new("amq.topic")
 	outcomes := b.publish(more...)
@@ -97,5 +97,5 @@ func TestNoSpareChannel(t *testing.T) {
 		t.Error(outcomes[0])
 	}
 	wake()
-	b.want(await(t.Context())[:spareChannels], fmt.Sprint(spareChannels, " acked"))
+	b.want((<-first)[:spareChannels], fmt.Sprint(spareChannels, " acked"))
 }

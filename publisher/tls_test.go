@@ -57,11 +57,11 @@ func TestTLS(t *testing.T) {
 		},
 		"wrong name": {
 			server: &tls.Config{Certificates: pairs(ours.issue(t, "broker.example", time.Hour))},
-			wrong:  `for another name than "127.0.0.1"`,
+			wrong:  "certificate for 127.0.0.1",
 		},
 		"expired": {
 			server: &tls.Config{Certificates: pairs(ours.issue(t, "127.0.0.1", -time.Hour))},
-			wrong:  "has expired or is not valid yet",
+			wrong:  "has expired or is not yet valid",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

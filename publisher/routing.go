@@ -11,7 +11,41 @@ import (
 
 const defaultRoutingKey = "{{.EventType}}"
 
-// routingKeyFunc returns the routing key for an event that has none of its own. Several goroutines may call it at the same time.
+// destination is an exchange with a routing key.
+type destination struct{ exchange, routingKey string }
+
+func (d destination) String() string {
+	if d.exchange == "" {
+		return fmt.Sprintf("the default exchange with routing key %q", d.routingKey)
+	}
+	return fmt.Sprintf("exchange %q with routing key %q", d.exchange, d.routingKey)
+}
+
+// router chooses the destinations of events. Any goroutine may use it.
+type router struct {
+	exchange   string // for events that have none of their own
+	routingKey routingKeyFunc
+}
+
+// route returns the destination to publish an event to, and its usual one. They differ only if the event is redelivered to a single queue.
+// An error means that the routing key template fails for this event.
+func (r router) route(e *event.Event) (dest, usual destination, err error) {
+	usual.exchange = r.exchange
+	if e.Exchange != nil {
+		usual.exchange = *e.Exchange
+	}
+	if e.RoutingKey != nil {
+		usual.routingKey = *e.RoutingKey
+	} else {
+		usual.routingKey, err = r.routingKey(e)
+	}
+	if e.Queue != nil { // the default exchange sends a message to the queue with this name
+		return destination{exchange: "", routingKey: *e.Queue}, usual, err
+	}
+	return usual, usual, err
+}
+
+// routingKeyFunc returns the routing key for an event that has none of its own.
 type routingKeyFunc func(*event.Event) (string, error)
 
 // routingKeyData has the fields that a routing key template can use.
