@@ -112,3 +112,43 @@ func TestOversizeEventIsDead(t *testing.T) {
 	}
 	relay.stop()
 }
+
+// Each of these events takes little room in the table, but much when it is read, parsed or encoded.
+//
+//test:slow builds another relay, and sends large events
+func TestNoShapeUsesUpMemory(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	queue(t, o.consume("none"), "all-"+o.exchange, amqp.Table{"x-max-length": 1}, o.exchange, "#")
+	const numbers = "jsonb_build_object('type', array_fill(1e131071, array[100]))" // 13 MB as text
+	shapes := []struct {
+		name, column, value, status string
+		events                      int
+	}{
+		{"long numbers in headers", "headers", numbers, "DEAD", 25},
+		{"long numbers in properties", "properties", numbers, "DEAD", 2},
+		{"long numbers in the payload", "payload", numbers, "PUBLISHED", 2},
+		{"many numbers in headers", "headers", "jsonb_build_object('n', array_fill(0, array[3000000]))", "DEAD", 2},
+		{"deep headers", "headers", `('{"a":' || repeat('[', 5000) || to_json(repeat('x', 30000)) || repeat(']', 5000) || '}')::jsonb`, "DEAD", 25},
+		{"compressible bytes", "payload_bytes", "repeat('x', 15 << 20)::bytea", "PUBLISHED", 10},
+	}
+	for _, s := range shapes {
+		columns, values := s.column, s.value
+		if s.status == "DEAD" {
+			columns, values = columns+", payload", values+", '{}'"
+		}
+		o.exec(fmt.Sprintf("insert into %s (aggregate_type, aggregate_id, event_type, %s) select 'test', '1', '%s', %s from generate_series(1, %d)",
+			o.events, columns, s.name, values, s.events))
+	}
+	relay := o.running(plain).relay("--lease=10m").ready()
+	for _, s := range shapes {
+		o.eventually(s.name+" end as "+s.status, func() bool {
+			return o.count(fmt.Sprintf("select count(*) from %s where event_type = '%s' and status = '%s'", o.events, s.name, s.status)) == s.events
+		})
+	}
+	t.Logf("%d MiB resident at most", relay.peakMemory())
+	if n := relay.peakMemory(); n > 256 {
+		t.Errorf("%d MiB resident, want 256 at most", n)
+	}
+	relay.stop()
+}
