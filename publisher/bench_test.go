@@ -77,11 +77,14 @@ func BenchmarkPublish(b *testing.B) {
 	url := stacktest.NewVhost(b)
 	p, ch := start(b, options(url)), openChannel(b, url)
 	sink(b, ch)
-	events := newEvents("a", benchBatch)
+	events := newEvents("a", b.N) // no id may be in flight twice
 	pipeline(b, func(n int) func() {
 		await := p.Publish(b.Context(), events[:n])
+		events = events[n:]
 		return func() {
-			p.want(await(b.Context()), countVerdicts(slices.Repeat([]event.Outcome{{Verdict: event.Acked}}, n)))
+			if outcomes := await(b.Context()); slices.ContainsFunc(outcomes, func(o event.Outcome) bool { return o.Verdict != event.Acked }) {
+				b.Error(countVerdicts(outcomes))
+			}
 		}
 	})
 }
