@@ -44,7 +44,7 @@ func (c *checks) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-checkVersion:
-			if err, ok := errors.AsType[*sql.SchemaError](c.use(ctx, c.checkVersion)); ok && (err.IsTooNew() || err.IsRefused()) {
+			if err, ok := errors.AsType[*sql.SchemaError](c.use(ctx, c.checkVersion)); ok && !err.IsMissing() {
 				return err
 			}
 			checkVersion = time.After(c.versionInterval())
@@ -81,7 +81,7 @@ func (c *checks) checkVersion(ctx context.Context, conn *pgx.Conn) error {
 	if err := c.outbox.checkMatch(ctx, conn); err != nil {
 		return err
 	}
-	_, err := sql.RereadVersion(ctx, conn, c.outbox.schema)
+	_, err := sql.ReadVersion(ctx, conn, c.outbox.schema)
 	return err
 }
 

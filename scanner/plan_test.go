@@ -45,10 +45,7 @@ func TestPlansWalkTheirIndexesOnly(t *testing.T) {
 }
 
 func checkPlans(t *testing.T, table *table) {
-	statements, err := sql.ForRelay("outbox")
-	if err != nil {
-		t.Fatal(err)
-	}
+	statements := sql.ForRelay("outbox")
 	config, err := pgx.ParseConfig(table.url)
 	if err != nil {
 		t.Fatal(err)

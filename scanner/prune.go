@@ -48,10 +48,7 @@ func PruneAll(ctx context.Context, conn *pgx.Conn, schema string, olderThan time
 	if _, err := sql.ReadVersion(ctx, conn, schema); err != nil {
 		return result, err
 	}
-	statements, err := sql.ForRelay(schema)
-	if err != nil {
-		return result, err
-	}
+	statements := sql.ForRelay(schema)
 	query := func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 		return sql.Query(ctx, conn, text, args, read)
 	}

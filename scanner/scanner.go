@@ -44,10 +44,7 @@ type Scanner struct {
 
 // New returns a Scanner for an outbox of db.
 func New(db *Database, opts Options) (*Scanner, error) {
-	statements, err := sql.ForRelay(opts.Schema)
-	if err != nil {
-		return nil, err
-	}
+	statements := sql.ForRelay(opts.Schema)
 	s := &Scanner{db: db, opts: opts, statements: statements, claimTimeout: statementTimeout, maxCounted: 20_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
 	return s, nil

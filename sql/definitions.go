@@ -1,9 +1,7 @@
 package sql
 
 import (
-	"fmt"
 	"regexp"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -17,7 +15,7 @@ type Definitions struct {
 
 // ExpectedDefinitions returns the definitions that the migrations create, so that the caller can compare them with those in a database. It
 // reads functions and storage parameters from the migrations. The indexes are listed here in the form in which PostgreSQL shows them.
-func ExpectedDefinitions(schema string) (*Definitions, error) {
+func ExpectedDefinitions(schema string) *Definitions {
 	prefix := regexp.QuoteMeta(pgx.Identifier{schema}.Sanitize()) + `\.`
 	function := regexp.MustCompile(`(?s)create (?:or replace )?function ` + prefix + `(\w+)\(.*?\$\$(.*?)\$\$`)
 	table := regexp.MustCompile(`(?s)create table ` + prefix + `events \(.*?\n\) with \((.*?)\n\);`)
@@ -35,25 +33,20 @@ func ExpectedDefinitions(schema string) (*Definitions, error) {
 			"events_finished": "btree (finished_at, sequence) WHERE (finished_at IS NOT NULL)",
 		},
 	}
-	for _, name := range migrationFiles() {
-		text, err := files.ReadFile(name)
-		if err != nil {
-			return nil, fmt.Errorf("reading embedded migrations: %w", err)
-		}
-		rendered, err := render(name, string(text), templateData(schema))
-		if err != nil {
-			return nil, err
-		}
-		for _, match := range function.FindAllStringSubmatch(rendered, -1) {
-			expected.Functions[match[1]] = match[2]
-		}
-		if match := table.FindStringSubmatch(rendered); match != nil {
-			for line := range strings.Lines(match[1]) {
-				if parts := option.FindStringSubmatch(line); parts != nil {
-					expected.Options = append(expected.Options, parts[1]+"="+parts[2])
-				}
-			}
-		}
+	text := migrationsUpTo(schema, Version())
+	for _, match := range function.FindAllStringSubmatch(text, -1) {
+		expected.Functions[match[1]] = match[2]
 	}
-	return expected, nil
+	for _, match := range option.FindAllStringSubmatch(table.FindStringSubmatch(text)[1], -1) {
+		expected.Options = append(expected.Options, match[1]+"="+match[2])
+	}
+	return expected
+}
+
+// migrationsUpTo returns the text of the migrations that lead to a version.
+func migrationsUpTo(schema string, version int32) (text string) {
+	for _, name := range migrations[:version] {
+		text += render(name, templateData(schema))
+	}
+	return text
 }

@@ -1,4 +1,4 @@
 package sql
 
-// RenderMigration lets tests make up later migrations.
-var RenderMigration = renderMigration
+// MigrationStatement lets tests make up later migrations.
+var MigrationStatement = migrationStatement

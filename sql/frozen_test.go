@@ -17,7 +17,7 @@ func TestMigrationsAreOnlyAdded(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got strings.Builder
-	for _, name := range migrationFiles() {
+	for _, name := range migrations {
 		text, err := files.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"cmp"
 	_ "embed"
 	"errors"
 	"regexp"
@@ -54,10 +55,7 @@ type Grant struct {
 func Grants() []Grant {
 	var all []Grant
 	for _, match := range grantPattern.FindAllStringSubmatch(grants, -1) {
-		kind := strings.TrimSpace(match[2])
-		if kind == "" {
-			kind = "table"
-		}
+		kind := cmp.Or(strings.TrimSpace(match[2]), "table")
 		for object := range strings.SplitSeq(match[3], ", ") {
 			for privilege := range strings.SplitSeq(match[1], ", ") {
 				all = append(all, Grant{Role: match[4], Privilege: privilege, Kind: kind, Object: strings.TrimPrefix(object, "outbox.")})

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -97,26 +95,23 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 // applyMissing applies the missing migrations, each in a transaction of its own.
 func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
-	version, err := m.readVersion(ctx, conn)
+	found, err := m.readSchema(ctx, conn)
 	switch {
 	case err != nil:
 		return err
-	case version > Version():
-		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, version, Version())
-	case version == Version() && m.announced == version:
-		m.report(appliedByAnother, m.Schema, version)
-	case version == Version():
-		m.report("schema %s is up to date, version %d", m.Schema, version)
+	case found.Version > Version():
+		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, found.Version, Version())
+	case found.Version == Version() && m.announced == Version():
+		m.report(appliedByAnother, m.Schema, Version())
+	case found.Version == Version():
+		m.report("schema %s is up to date, version %d", m.Schema, Version())
 	}
-	for next := version + 1; next <= Version(); next++ {
-		statement, err := loadMigration(m.Schema, next, m.lockTimeout)
-		if err != nil {
-			return err
-		}
+	for next := found.Version + 1; next <= Version(); next++ {
 		if next > m.announced {
 			m.announced = next
-			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrationFiles()[next-1]))
+			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrations[next-1]))
 		}
+		statement := migrationStatement(m.Schema, next, m.lockTimeout, render(migrations[next-1], templateData(m.Schema)))
 		// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
 		// would not see the work of a migration that it has waited for.
 		const hasWritten = "select pg_catalog.pg_current_xact_id_if_assigned() is not null"
@@ -131,17 +126,14 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// readVersion returns the version of the schema, or 0 if it has no outbox. It waits at most m.lockTimeout for a lock.
-func (m *Migrator) readVersion(ctx context.Context, conn *pgx.Conn) (version int32, err error) {
+// readSchema returns what the schema contains. It waits at most m.lockTimeout for a lock.
+func (m *Migrator) readSchema(ctx context.Context, conn *pgx.Conn) (found schemaContents, err error) {
 	begin := fmt.Sprintf("begin isolation level read committed; set local lock_timeout = %d", m.lockTimeout.Milliseconds())
 	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) (err error) {
-		version, err = ReadVersion(ctx, tx, m.Schema)
+		found, err = readSchema(ctx, tx, m.Schema)
 		return err
 	})
-	if schemaErr, ok := errors.AsType[*SchemaError](err); ok && !schemaErr.IsRefused() {
-		return schemaErr.Version, nil
-	}
-	return version, err
+	return found, err
 }
 
 func (m *Migrator) findLockHolders(ctx context.Context, conn *pgx.Conn) ([]lockHolder, error) {
@@ -165,20 +157,15 @@ func alsoIn(holders, others []lockHolder) []lockHolder {
 	})
 }
 
-// describeHolders names the first few holders.
+// describeHolders names the oldest holder, and counts the others.
 func describeHolders(holders []lockHolder) string {
-	const maxNamed = 3
-	if len(holders) == 0 {
+	switch len(holders) {
+	case 0:
 		return "a transaction that has just ended, or that changes the schema itself (see pg_stat_activity)"
+	case 1:
+		return holders[0].Description
 	}
-	var names []string
-	for _, h := range holders[:min(len(holders), maxNamed)] {
-		names = append(names, h.Description)
-	}
-	if more := len(holders) - maxNamed; more > 0 {
-		names = append(names, fmt.Sprint(more, " more"))
-	}
-	return strings.Join(names, " and ")
+	return fmt.Sprintf("%s and %d more", holders[0].Description, len(holders)-1)
 }
 
 // isLockFailure reports whether a statement has failed because another transaction holds a lock.
@@ -187,30 +174,12 @@ func isLockFailure(err error) bool {
 	return ok && (pgErr.Code == "55P03" || pgErr.Code == "40P01") // lock_not_available, deadlock_detected
 }
 
-// loadMigration returns the statement that brings a schema from the previous version to this one. The statement fails if it has to
-// wait longer than lockTimeout for a lock.
-func loadMigration(schema string, version int32, lockTimeout time.Duration) (string, error) {
-	text, err := files.ReadFile(migrationFiles()[version-1])
-	if err != nil {
-		return "", fmt.Errorf("reading embedded migrations: %w", err)
-	}
-	return renderMigration(schema, version, lockTimeout, string(text))
-}
-
-// renderMigration fills in the template of a migration, and puts the result into apply_migration.sql.
-func renderMigration(schema string, version int32, lockTimeout time.Duration, text string) (string, error) {
-	const name = "statement/apply_migration.sql"
-	apply, err := files.ReadFile(name)
-	if err != nil {
-		return "", fmt.Errorf("reading embedded SQL: %w", err)
-	}
+// migrationStatement returns the statement that brings a schema from the previous version to this one, by executing body. The statement
+// fails if it has to wait longer than lockTimeout for a lock.
+func migrationStatement(schema string, version int32, lockTimeout time.Duration, body string) string {
 	data := templateData(schema)
-	body, err := render(fmt.Sprint("migration ", version), text, data)
-	if err != nil {
-		return "", err
-	}
 	data["version"], data["body"], data["lock_timeout"] = version, body, lockTimeout.Milliseconds()
-	return render(name, string(apply), data)
+	return render("apply_migration.sql", data)
 }
 
 // PrintMigrations writes the SQL of all migrations to w, without connecting to a database. Like Migrate, this SQL applies only the migrations
@@ -220,26 +189,10 @@ func PrintMigrations(w io.Writer, schema string) error {
 	if err := CheckSchemaName(schema); err != nil {
 		return fmt.Errorf("schema %q: %w", schema, err)
 	}
-	for previous := range Version() {
-		statement, err := loadMigration(schema, previous+1, maxLockTimeout)
-		if err != nil {
-			return err
-		}
-		if _, err := io.WriteString(w, statement); err != nil {
+	for i, name := range migrations {
+		if _, err := io.WriteString(w, migrationStatement(schema, int32(i+1), maxLockTimeout, render(name, templateData(schema)))); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// Version returns the newest version of the schema that this build knows. It is the number of migrations.
-func Version() int32 { return int32(len(migrationFiles())) }
-
-// migrationFiles returns the paths of the migrations, in the order of their versions.
-func migrationFiles() []string {
-	paths, err := fs.Glob(files, "migration/*.sql")
-	if err != nil {
-		panic(err) // impossible, because the pattern is a valid constant
-	}
-	return paths
 }

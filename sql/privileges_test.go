@@ -109,7 +109,7 @@ func TestNoCallChoosesAnOverload(t *testing.T) {
 	exec(t, conn, allCalls)
 	exec(t, conn, "select fmgr_sql_validator(p.oid) from pg_proc p join pg_language l on l.oid = prolang "+
 		"where pronamespace = 'outbox'::regnamespace and lanname = 'sql' and prokind = 'f'")
-	for name, text := range allStatements(t) {
+	for name, text := range allStatements() {
 		numbered, _, err := pgx.NamedArgs{}.RewriteQuery(t.Context(), conn, text, nil)
 		if err == nil {
 			_, err = conn.PgConn().Prepare(t.Context(), "", numbered, nil)
@@ -121,13 +121,9 @@ func TestNoCallChoosesAnOverload(t *testing.T) {
 }
 
 // allStatements returns the statements for the schema outbox by their names.
-func allStatements(t *testing.T) map[string]string {
-	t.Helper()
+func allStatements() map[string]string {
 	all := map[string]string{}
-	add := func(statements any, err error) {
-		if err != nil {
-			t.Fatal(err)
-		}
+	add := func(statements any) {
 		for field, value := range reflect.ValueOf(statements).Elem().Fields() {
 			variants, ok := value.Interface().(map[string]string)
 			if !ok {

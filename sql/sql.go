@@ -4,14 +4,15 @@
 package sql
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
 	"strings"
-	"sync"
 	"text/template"
 	"time"
 	"unicode"
@@ -23,39 +24,34 @@ import (
 //go:embed migration/*.sql statement/*.sql fragment/*.sql
 var files embed.FS
 
-// fragments contains the parts that several statements have in common. A statement includes one with {{template "filter.sql" .}}.
-var fragments = template.Must(template.ParseFS(files, "fragment/*.sql"))
+// templates contains each SQL file under its path. A part that several statements have in common has only its file's name, as in
+// {{template "filter.sql" .}}.
+var templates = parseFiles()
 
-// parsed contains a *template.Template for the text of each SQL file that was rendered.
-var parsed sync.Map
-
-// parse returns the template for the text of an SQL file.
-func parse(name, text string) (*template.Template, error) {
-	if t, ok := parsed.Load(text); ok {
-		return t.(*template.Template), nil
+func parseFiles() *template.Template {
+	all, commentLine := template.New("").Option("missingkey=error"), regexp.MustCompile(`(?m)^ *--.*\n`)
+	for _, name := range must(fs.Glob(files, "*/*.sql")) {
+		text := string(must(files.ReadFile(name)))
+		if path.Dir(name) == "statement" {
+			text = commentLine.ReplaceAllString(text, "") // so that pg_stat_activity shows the statement itself
+		}
+		must(all.New(strings.TrimPrefix(name, "fragment/")).Parse(text))
 	}
-	t, err := fragments.Clone()
-	if err == nil {
-		t, err = t.New(name).Parse(text)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("parsing embedded SQL: %w", err)
-	}
-	parsed.Store(text, t)
-	return t, nil
+	return all
 }
 
-// render fills in a template of an SQL file with the data that templateData returns. name is the file's name, for error messages.
-func render(name, text string, data map[string]any) (string, error) {
-	t, err := parse(name, text)
+// render fills in one of the templates with the data that templateData returns.
+func render(name string, data map[string]any) string {
+	var text strings.Builder
+	return must(&text, templates.ExecuteTemplate(&text, name, data)).String()
+}
+
+// must panics if there is an error. It is for errors that depend only on the embedded files, so that any test finds them.
+func must[T any](value T, err error) T {
 	if err != nil {
-		return "", err
+		panic(err)
 	}
-	var b bytes.Buffer
-	if err := t.Execute(&b, data); err != nil {
-		return "", fmt.Errorf("rendering embedded SQL: %w", err)
-	}
-	return b.String(), nil
+	return value
 }
 
 // CheckSchemaName returns an error if an outbox can't have this name as its schema. The text of the error begins with "must".
@@ -67,10 +63,8 @@ func CheckSchemaName(name string) error {
 		return errors.New("must be UTF-8 without a zero byte or another control character")
 	case strings.HasPrefix(name, "pg_"):
 		return errors.New("must not begin with pg_, because PostgreSQL reserves such names")
-	case strings.Contains(name, "$$"):
-		return errors.New("must not contain $$, because that would end the body of an SQL function")
-	case strings.Contains(name, "$migration$"):
-		return errors.New("must not contain $migration$, because that would end the statement of a migration")
+	case strings.Contains(name, "$$") || strings.Contains(name, "$migration$"):
+		return errors.New("must not contain $$ or $migration$, because these end the bodies of SQL functions and migrations")
 	}
 	return nil
 }

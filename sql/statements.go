@@ -1,11 +1,10 @@
 package sql
 
 import (
-	"fmt"
 	"reflect"
+	"regexp"
 	"strings"
 	"sync"
-	"unicode"
 )
 
 // Statements contains the SQL statements that relays execute. Each field is the text of the file with its name: MarkPublished is
@@ -28,20 +27,14 @@ type Statements struct {
 }
 
 // ForRelay returns the Statements for a schema.
-func ForRelay(schema string) (*Statements, error) {
-	data := templateData(schema)
-	statements, err := load[Statements](data)
-	if err != nil {
-		return nil, err
-	}
+func ForRelay(schema string) *Statements {
+	statements, data := load[Statements](schema), templateData(schema)
 	statements.Claim = map[string]string{}
 	for _, search := range []string{"new", "lane", "gates", "keys", "ids"} {
 		data["search"] = search
-		if statements.Claim[search], err = loadStatement("Claim", data); err != nil {
-			return nil, err
-		}
+		statements.Claim[search] = render("statement/claim.sql", data)
 	}
-	return statements, nil
+	return statements
 }
 
 // DatabaseStatements contains the SQL statements that are the same for all schemas.
@@ -58,13 +51,7 @@ type DatabaseStatements struct {
 }
 
 // ForDatabase returns the DatabaseStatements. Do not change them.
-var ForDatabase = sync.OnceValue(func() *DatabaseStatements {
-	statements, err := load[DatabaseStatements](templateData(""))
-	if err != nil {
-		panic(err) // depends only on embedded files
-	}
-	return statements
-})
+var ForDatabase = sync.OnceValue(func() *DatabaseStatements { return load[DatabaseStatements]("") })
 
 // OperatorStatements contains the SQL statements with which people inspect and change events, through the commands and the HTTP API.
 type OperatorStatements struct {
@@ -92,9 +79,7 @@ type OperatorStatements struct {
 }
 
 // ForOperators returns the OperatorStatements for a schema.
-func ForOperators(schema string) (*OperatorStatements, error) {
-	return load[OperatorStatements](templateData(schema))
-}
+func ForOperators(schema string) *OperatorStatements { return load[OperatorStatements](schema) }
 
 // DoctorStatements contains the SQL statements with which `outbox-relay doctor` looks for problems.
 type DoctorStatements struct {
@@ -109,56 +94,18 @@ type DoctorStatements struct {
 }
 
 // ForDoctor returns the DoctorStatements for a schema.
-func ForDoctor(schema string) (*DoctorStatements, error) {
-	return load[DoctorStatements](templateData(schema))
-}
+func ForDoctor(schema string) *DoctorStatements { return load[DoctorStatements](schema) }
+
+// wordBoundary matches the two characters between which a file's name has an underscore.
+var wordBoundary = regexp.MustCompile(`([^A-Z])([A-Z])`)
 
 // load returns a struct of type T, with a statement in each field that is a string.
-func load[T any](data map[string]any) (*T, error) {
-	var statements T
-	for field, value := range reflect.ValueOf(&statements).Elem().Fields() {
-		if value.Kind() != reflect.String {
-			continue
-		}
-		text, err := loadStatement(field.Name, data)
-		if err != nil {
-			return nil, err
-		}
-		value.SetString(text)
-	}
-	return &statements, nil
-}
-
-// loadStatement reads the file of a statement: mark_published.sql for MarkPublished. The file is a template, and data contains the values to insert.
-func loadStatement(name string, data map[string]any) (string, error) {
-	name = "statement/" + snakeCase(name) + ".sql"
-	text, err := files.ReadFile(name)
-	if err != nil {
-		return "", fmt.Errorf("reading embedded SQL: %w", err)
-	}
-	return render(name, removeComments(string(text)), data)
-}
-
-// removeComments removes the lines that contain only a comment, so that pg_stat_activity shows the statement itself.
-func removeComments(text string) string {
-	var b strings.Builder
-	b.Grow(len(text))
-	for line := range strings.Lines(text) {
-		if !strings.HasPrefix(strings.TrimLeft(line, " "), "--") {
-			b.WriteString(line)
+func load[T any](schema string) *T {
+	statements, data := new(T), templateData(schema)
+	for field, value := range reflect.ValueOf(statements).Elem().Fields() {
+		if value.Kind() == reflect.String {
+			value.SetString(render("statement/"+strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "${1}_$2"))+".sql", data))
 		}
 	}
-	return b.String()
-}
-
-// snakeCase turns MarkPublished into mark_published.
-func snakeCase(name string) string {
-	var b strings.Builder
-	for i, r := range name {
-		if i > 0 && unicode.IsUpper(r) && !unicode.IsUpper(rune(name[i-1])) {
-			b.WriteByte('_')
-		}
-		b.WriteRune(unicode.ToLower(r))
-	}
-	return b.String()
+	return statements
 }

@@ -66,8 +66,8 @@ func checkMigrationTool(t *testing.T, tool migrationTool) {
 		version int32
 	}{
 		{printed.String() + "create table orders ();\n" + insert + ";\n", sql.Version()}, // the table needs the tool's search_path
-		{printed.String() + laterMigration(t), sql.Version() + 1},
-		{printed.String() + laterMigration(t) + "drop table orders;\n", sql.Version() + 1},
+		{printed.String() + laterMigration(), sql.Version() + 1},
+		{printed.String() + laterMigration() + "drop table orders;\n", sql.Version() + 1},
 	} {
 		if out, err := tool(t, url, dir, i+1, step.text).CombinedOutput(); err != nil || strings.Contains(string(out), "WARNING") {
 			t.Fatalf("migration %d: %v\n%.2000s", i+1, err, out)
@@ -79,10 +79,7 @@ func checkMigrationTool(t *testing.T, tool migrationTool) {
 	if n := one[int](t, conn, "select count(*) from outbox.events where later is null"); n != 1 {
 		t.Errorf("%d events after the upgrade, want 1", n)
 	}
-	expected, err := sql.ExpectedDefinitions("outbox")
-	if err != nil {
-		t.Fatal(err)
-	}
+	expected := sql.ExpectedDefinitions("outbox")
 	for name, body := range expected.Functions {
 		if one[string](t, conn, "select prosrc from pg_proc where pronamespace = 'outbox'::regnamespace and proname = $1", name) != body {
 			t.Errorf("the tool has altered the function %s, which doctor would report", name)
@@ -100,20 +97,15 @@ func checkMigrationTool(t *testing.T, tool migrationTool) {
 }
 
 // laterMigration returns a migration that a later build might print.
-func laterMigration(t *testing.T) string {
-	t.Helper()
-	text, err := sql.RenderMigration("outbox", sql.Version()+1, time.Minute, fmt.Sprintf(`alter table {{.schema}}.events add later text;
-		create or replace view {{.schema}}.schema_version as select %d as version, 1 as oldest_relay;`, sql.Version()+1))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return text
+func laterMigration() string {
+	return sql.MigrationStatement("outbox", sql.Version()+1, time.Minute, fmt.Sprintf(`alter table outbox.events add later text;
+		create or replace view outbox.schema_version as select %d as version, 1 as oldest_relay;`, sql.Version()+1))
 }
 
 // By default psql continues after an error.
 func TestMigrationNeedsTheEarlierOnes(t *testing.T) {
 	t.Parallel()
-	_, err := open(t, stacktest.NewDatabase(t)).Exec(t.Context(), laterMigration(t))
+	_, err := open(t, stacktest.NewDatabase(t)).Exec(t.Context(), laterMigration())
 	if err == nil || !strings.Contains(err.Error(), "has version 0: apply the migrations before") {
 		t.Error(err)
 	}

@@ -50,7 +50,7 @@ func CheckMatch(ctx context.Context, db Database, schema string) error {
 		return err
 	}
 	e := JoinExposures(exposures)
-	return &SchemaError{Schema: schema, refusal: fmt.Sprintf("is skipped, because %s; to fix it: %s (docs/setup.md, \"Trusted roles\")", e.Text, e.Remedy)}
+	return refuse(schema, "is skipped, because %s; to fix it: %s (docs/setup.md, \"Trusted roles\")", e.Text, e.Remedy)
 }
 
 // CheckOwner returns a *SchemaError if a schema must be left alone, for example because its owner is not trusted. It is the part of
@@ -60,9 +60,7 @@ func CheckOwner(ctx context.Context, db Database, schema string) error {
 	return err
 }
 
-// untrustedOwnerRefusal returns the end of a sentence that begins with the name of a schema. owner is the quoted name of a role.
-func untrustedOwnerRefusal(owner string) string {
-	return fmt.Sprintf("is not used, because it belongs to role %s, whose code would run with the rights of your login. If %[1]s is no tenant, "+
-		"and you trust it with all outboxes: grant outbox_owner to %[1]s (if that role is missing: create role outbox_owner). Otherwise log in as "+
-		"%[1]s itself, not with SET ROLE, or move the outbox (docs/setup.md, \"Trusted roles\")", owner)
-}
+// untrustedOwner is the format of a refusal. Its argument is the quoted name of a role.
+const untrustedOwner = "is not used, because it belongs to role %s, whose code would run with the rights of your login. If %[1]s is no tenant, " +
+	"and you trust it with all outboxes: grant outbox_owner to %[1]s (if that role is missing: create role outbox_owner). Otherwise log in as " +
+	"%[1]s itself, not with SET ROLE, or move the outbox (docs/setup.md, \"Trusted roles\")"

@@ -1,63 +1,79 @@
 package sql
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io/fs"
 
 	"github.com/jackc/pgx/v5"
 )
 
+// migrations contains the paths of the migrations, in the order of their versions.
+var migrations = must(fs.Glob(files, "migration/*.sql"))
+
+// Version returns the newest version of the schema that this build knows. It is the number of migrations.
+func Version() int32 { return int32(len(migrations)) }
+
 // SchemaError means that this build can't use a schema: it contains no outbox, or one that is too old or too new, or it is not safe to use.
 type SchemaError struct {
-	Schema      string
-	Version     int32 // the existing version, or 0 if there is no outbox or it was not read
-	OldestRelay int32 // the version that a build must know to use the schema, or 0 like Version
-	Want        int32 // the version that this build knows
-
-	refusal string // why the schema is not even read or migrated: the end of a sentence that begins with its name
+	Schema  string
+	problem string // the end of a sentence that begins with the schema's name; empty if it has no outbox
 }
 
-// IsTooNew reports whether the schema needs a newer build.
-func (e *SchemaError) IsTooNew() bool { return e.OldestRelay > e.Want }
+func refuse(schema, format string, args ...any) error {
+	return &SchemaError{Schema: schema, problem: fmt.Sprintf(format, args...)}
+}
 
-// IsRefused reports whether the schema must be left alone, because it belongs to another program or is open to untrusted roles.
-func (e *SchemaError) IsRefused() bool { return e.refusal != "" }
+// IsMissing reports whether the schema does not exist, or contains no outbox.
+func (e *SchemaError) IsMissing() bool { return e.problem == "" }
 
 func (e *SchemaError) Error() string {
-	switch {
-	case e.IsRefused():
-		return fmt.Sprintf("schema %q %s", e.Schema, e.refusal)
-	case e.Version == 0:
-		return fmt.Sprintf("schema %q has no outbox, because it is not migrated: run `outbox-relay migrate` (with the same --schema)", e.Schema)
-	case e.IsTooNew():
-		return fmt.Sprintf("schema %q has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
-			"upgrade outbox-relay", e.Schema, e.Version, e.OldestRelay, e.Want)
-	}
-	return fmt.Sprintf("schema %q has version %d, this build wants %d: run `outbox-relay migrate`", e.Schema, e.Version, e.Want)
+	const missing = "has no outbox, because it is not migrated: run `outbox-relay migrate` (with the same --schema)"
+	return fmt.Sprintf("schema %q %s", e.Schema, cmp.Or(e.problem, missing))
 }
 
-// schemaContents is the row of the statement InspectSchema.
+// schemaContents is the row of the statement InspectSchema, and that of the view schema_version.
 type schemaContents struct {
 	UntrustedOwner *string // quoted; nil if the owner is trusted
 	VersionKind    *string // pg_class.relkind of schema_version; nil if that does not exist
 	IsOlderForm    bool    // whether the table has a column that only builds before the first release have created
+	Version        int32   // 0 if there is no outbox
+	OldestRelay    int32   // the version that a build must know to use the schema
 }
 
-// inspectSchema reports whether a schema contains an outbox. It returns a *SchemaError if the schema must be left alone.
-func inspectSchema(ctx context.Context, db Database, schema string) (hasOutbox bool, err error) {
-	c, err := QueryOne(ctx, db, ForDatabase().InspectSchema, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[schemaContents])
+// inspectSchema returns what the system catalogs say about a schema, or a *SchemaError if it must be left alone.
+func inspectSchema(ctx context.Context, db Database, schema string) (schemaContents, error) {
+	c, err := QueryOne(ctx, db, ForDatabase().InspectSchema, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByNameLax[schemaContents])
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
+		return c, fmt.Errorf("looking for the outbox in schema %q: %w", schema, err)
 	case c.UntrustedOwner != nil:
-		return false, &SchemaError{Schema: schema, refusal: untrustedOwnerRefusal(*c.UntrustedOwner)}
+		return c, refuse(schema, untrustedOwner, *c.UntrustedOwner)
 	case c.VersionKind != nil && *c.VersionKind != "v":
-		return false, &SchemaError{Schema: schema, refusal: "belongs to another program, because its schema_version is not a view: choose another --schema"}
+		return c, refuse(schema, "belongs to another program, because its schema_version is not a view: choose another --schema")
 	case c.VersionKind != nil && c.IsOlderForm:
-		return false, &SchemaError{Schema: schema, refusal: "was created by an earlier build, before the first release, and can't be upgraded. " +
-			"Keep it and its relay running, and create a new outbox in another schema (docs/setup.md, \"Moving an outbox to another schema\")"}
+		return c, refuse(schema, "was created by an earlier build, before the first release, and can't be upgraded. "+
+			"Keep it and its relay running, and create a new outbox in another schema (docs/setup.md, \"Moving an outbox to another schema\")")
 	}
-	return c.VersionKind != nil, nil
+	return c, nil
+}
+
+// readSchema is like inspectSchema, but also reads the version.
+func readSchema(ctx context.Context, db Database, schema string) (schemaContents, error) {
+	c, err := inspectSchema(ctx, db, schema)
+	if err != nil || c.VersionKind == nil {
+		return c, err
+	}
+	query := "select version, oldest_relay from " + pgx.Identifier{schema, "schema_version"}.Sanitize()
+	c, err = QueryOne(ctx, db, query, nil, func(row pgx.CollectableRow) (schemaContents, error) {
+		err := row.Scan(&c.Version, &c.OldestRelay)
+		return c, err
+	})
+	if err != nil {
+		return c, fmt.Errorf("reading the version of schema %q: %w", schema, err)
+	}
+	return c, nil
 }
 
 // ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
@@ -65,25 +81,17 @@ func inspectSchema(ctx context.Context, db Database, schema string) (hasOutbox b
 //
 // Call it before any other statement on the schema, because it also checks that the owner is trusted.
 func ReadVersion(ctx context.Context, db Database, schema string) (int32, error) {
-	hasOutbox, err := inspectSchema(ctx, db, schema)
-	if err != nil {
+	switch c, err := readSchema(ctx, db, schema); {
+	case err != nil:
 		return 0, err
+	case c.Version == 0:
+		return 0, &SchemaError{Schema: schema}
+	case c.OldestRelay > Version():
+		return 0, refuse(schema, "has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
+			"upgrade outbox-relay", c.Version, c.OldestRelay, Version())
+	case c.Version < Version():
+		return 0, refuse(schema, "has version %d, this build wants %d: run `outbox-relay migrate`", c.Version, Version())
+	default:
+		return c.Version, nil
 	}
-	if !hasOutbox {
-		return 0, &SchemaError{Schema: schema, Want: Version()}
-	}
-	return RereadVersion(ctx, db, schema)
-}
-
-// RereadVersion is like [ReadVersion] for a schema that has passed it before. It runs one statement instead of two.
-func RereadVersion(ctx context.Context, db Database, schema string) (int32, error) {
-	query := "select version, oldest_relay from " + pgx.Identifier{schema, "schema_version"}.Sanitize()
-	found, err := QueryOne(ctx, db, query, nil, pgx.RowToStructByPos[struct{ Version, OldestRelay int32 }])
-	if err != nil {
-		return 0, fmt.Errorf("reading the version of schema %q: %w", schema, err)
-	}
-	if found.Version < Version() || found.OldestRelay > Version() {
-		return 0, &SchemaError{Schema: schema, Version: found.Version, OldestRelay: found.OldestRelay, Want: Version()}
-	}
-	return found.Version, nil
 }

@@ -16,10 +16,7 @@ const SequenceCheck = "sequence position"
 // CheckSequence finds out whether the sequence is behind the numbers of existing events, as after a move by logical replication. It reads a
 // sample of some hundred events.
 func CheckSequence(ctx context.Context, db sql.Database, schema string) (Finding, error) {
-	statements, err := sql.ForDoctor(schema)
-	if err != nil {
-		return Finding{}, err
-	}
+	statements := sql.ForDoctor(schema)
 	type position struct{ Next, Highest int64 }
 	p, err := sql.QueryOne(ctx, db, statements.DoctorSequence, nil, pgx.RowToStructByName[position])
 	if err != nil {

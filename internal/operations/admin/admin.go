@@ -29,10 +29,7 @@ type Outbox struct {
 
 // New returns the Outbox of a schema. It does not use the database yet.
 func New(db sql.Database, schema string) (*Outbox, error) {
-	statements, err := sql.ForOperators(schema)
-	if err != nil {
-		return nil, err
-	}
+	statements := sql.ForOperators(schema)
 	return &Outbox{db: db, sql: statements, schema: schema}, nil
 }
 
@@ -63,7 +60,7 @@ func (o *Outbox) explain(ctx context.Context, err error) error {
 	}
 	switch pgErr.Code {
 	case "3F000", "42P01", "42883", "42703": // invalid_schema_name, undefined_table, _function, _column
-		return &sql.SchemaError{Schema: o.schema, Want: sql.Version()}
+		return &sql.SchemaError{Schema: o.schema}
 	case "22023": // invalid_parameter_value, from a function of the outbox; its message says enough
 		return errors.New(pgErr.Message)
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -14,7 +15,7 @@ func TestNothingIsChangedInASchemaThatIsTooNew(t *testing.T) {
 	b.exec("create or replace view schema_version as select 99 as version, 98 as oldest_relay")
 	for _, change := range []*Change{byIDs("redeliver", id), byIDs("discard", id)} {
 		_, err := b.Apply(t.Context(), change, Selection{IDs: change.IDs}, func(r Result) { t.Errorf("%+v", r) })
-		if schemaErr, ok := errors.AsType[*sql.SchemaError](err); !ok || !schemaErr.IsTooNew() {
+		if schemaErr, ok := errors.AsType[*sql.SchemaError](err); !ok || !strings.Contains(schemaErr.Error(), "upgrade outbox-relay") {
 			t.Error(err)
 		}
 	}

@@ -124,10 +124,7 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn, o *outbox)
 	if c.ID != "" {
 		eventID = c.ID
 	}
-	statements, err := sql.ForOperators(o.schema)
-	if err != nil {
-		return "", err
-	}
+	statements := sql.ForOperators(o.schema)
 	id, err = sql.QueryOne(ctx, conn, statements.Enqueue, pgx.StrictNamedArgs{
 		"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
 		"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),

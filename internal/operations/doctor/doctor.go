@@ -66,10 +66,7 @@ type checker struct {
 // Examine runs the checks of PostgreSQL for one outbox. It stops if the outbox is locked or the connection is lost, as after a timeout, so
 // that other outboxes do not have to wait. After any other error it continues with the checks that are still possible.
 func Examine(ctx context.Context, conn *pgx.Conn, opts Options, notifications *NotificationTest) ([]setup.Finding, error) {
-	statements, err := sql.ForDoctor(opts.Schema)
-	if err != nil {
-		return nil, err
-	}
+	statements := sql.ForDoctor(opts.Schema)
 	c := &checker{opts: opts, statements: statements, conn: conn}
 	c.run(ctx, "PostgreSQL", c.checkServer)
 	notifications.once.Do(func() {

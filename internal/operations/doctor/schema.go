@@ -48,10 +48,7 @@ type object struct {
 // checkDefinitions checks whether functions, triggers, indexes and storage parameters are as the migrations created them, and whether other
 // indexes make claims slower. The trigger that notifies is left to checkSetup.
 func (c *checker) checkDefinitions(ctx context.Context, check string) error {
-	definitions, err := sql.ExpectedDefinitions(c.opts.Schema)
-	if err != nil {
-		return err
-	}
+	definitions := sql.ExpectedDefinitions(c.opts.Schema)
 	expected := map[string]string{"trigger events_schedule": "BEFORE INSERT schedule", "trigger events_follow_status": "AFTER UPDATE follow_status"}
 	for name, body := range definitions.Functions {
 		expected["function "+name] = body
