@@ -2,8 +2,7 @@ package sql
 
 import (
 	"regexp"
-
-	"github.com/jackc/pgx/v5"
+	"strings"
 )
 
 // Definitions contains those parts of a schema that must stay as the migrations made them: functions, indexes and storage parameters.
@@ -16,9 +15,7 @@ type Definitions struct {
 // ExpectedDefinitions returns the definitions that the migrations create, so that the caller can compare them with those in a database. It
 // reads functions and storage parameters from the migrations. The indexes are listed here in the form in which PostgreSQL shows them.
 func ExpectedDefinitions(schema string) *Definitions {
-	prefix := regexp.QuoteMeta(pgx.Identifier{schema}.Sanitize()) + `\.`
-	function := regexp.MustCompile(`(?s)create (?:or replace )?function ` + prefix + `(\w+)\(.*?\$\$(.*?)\$\$`)
-	table := regexp.MustCompile(`(?s)create table ` + prefix + `events \(.*?\n\) with \((.*?)\n\);`)
+	table := regexp.MustCompile(`(?s)\.events \(\n.*?\n\) with \((.*?)\n\);`)
 	option := regexp.MustCompile(`(\w+)\s*=\s*([\d.]+)`)
 	expected := &Definitions{
 		Functions: map[string]string{},
@@ -34,13 +31,26 @@ func ExpectedDefinitions(schema string) *Definitions {
 		},
 	}
 	text := migrationsUpTo(schema, Version())
-	for _, match := range function.FindAllStringSubmatch(text, -1) {
+	for _, match := range functionPattern(schema).FindAllStringSubmatch(text, -1) {
 		expected.Functions[match[1]] = match[2]
 	}
 	for _, match := range option.FindAllStringSubmatch(table.FindStringSubmatch(text)[1], -1) {
 		expected.Options = append(expected.Options, match[1]+"="+match[2])
 	}
 	return expected
+}
+
+// functionPattern matches the statements that create functions. Its groups are the name and the body.
+func functionPattern(schema string) *regexp.Regexp {
+	return regexp.MustCompile(`(?s)\ncreate (?:or replace )?function ` + regexp.QuoteMeta(quoteName(schema)) + `\.(\w+)\(.*?\$\$(.*?)\$\$;`)
+}
+
+// repairStatements returns the statements that replace all functions by those of a version. The functions keep their privileges, except
+// that PUBLIC loses those which the migrations revoke.
+func repairStatements(schema string, version int32) string {
+	needed := regexp.MustCompile(functionPattern(schema).String() + `|\nrevoke execute on function [^\n]* from public;`)
+	statements := strings.Join(needed.FindAllString(migrationsUpTo(schema, version), -1), "")
+	return strings.ReplaceAll(statements, "\ncreate function ", "\ncreate or replace function ")
 }
 
 // migrationsUpTo returns the text of the migrations that lead to a version.

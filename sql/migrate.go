@@ -28,9 +28,9 @@ const (
 // ErrLocked means that other transactions are in the way of a migration, which can be tried again.
 var ErrLocked = errors.New("other transactions hold locks that the migration needs")
 
-// Migrate creates the schema if it does not exist, and applies the migrations that it lacks. It does not change a schema whose version is
-// newer than this build. If other transactions are in the way, it tries again until ctx is done. Migrate calls progress, which may be nil,
-// with a line of text before each migration and before it waits.
+// Migrate creates the schema if it does not exist, and applies the migrations that it lacks. It repairs a schema that was copied or
+// renamed, and does not change one whose version is newer than this build. If other transactions are in the way, it tries again until ctx
+// is done. Migrate calls progress, which may be nil, with a line of text for each step and before it waits.
 //
 // Several processes may call Migrate at the same time. conn must not be in a transaction. It may lead to a pooler in transaction mode
 // (see [Database]). If the schema belongs to another program or to an untrusted role, Migrate changes nothing, and returns an error.
@@ -99,8 +99,15 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	switch {
 	case err != nil:
 		return err
+	case found.Version > Version() && found.needsRepair(m.Schema):
+		return refuse(m.Schema, "was copied or renamed, and only a build that knows its version %d can repair it", found.Version)
 	case found.Version > Version():
 		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, found.Version, Version())
+	case found.needsRepair(m.Schema):
+		if _, err := m.apply(ctx, conn, found.Version, repairStatements(m.Schema, found.Version)); err != nil {
+			return err
+		}
+		m.report("schema %s was copied or renamed: repaired its functions, which named schema %s", m.Schema, *found.NameInFunctions)
 	case found.Version == Version() && m.announced == Version():
 		m.report(appliedByAnother, m.Schema, Version())
 	case found.Version == Version():
@@ -111,19 +118,27 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 			m.announced = next
 			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrations[next-1]))
 		}
-		statement := migrationStatement(m.Schema, next, m.lockTimeout, render(migrations[next-1], templateData(m.Schema)))
-		// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
-		// would not see the work of a migration that it has waited for.
-		const hasWritten = "select pg_catalog.pg_current_xact_id_if_assigned() is not null"
-		results, err := conn.PgConn().Exec(ctx, "set transaction isolation level read committed;\n"+statement+hasWritten).ReadAll()
+		isApplied, err := m.apply(ctx, conn, next-1, render(migrations[next-1], templateData(m.Schema)))
 		if err != nil {
-			return fmt.Errorf("migrating schema %q to version %d: %w", m.Schema, next, err)
+			return err
 		}
-		if string(results[len(results)-1].Rows[0][0]) != "t" {
+		if !isApplied {
 			m.report(appliedByAnother, m.Schema, next)
 		}
 	}
 	return nil
+}
+
+// apply executes body if the schema has the version from. It returns false if it has a newer one.
+func (m *Migrator) apply(ctx context.Context, conn *pgx.Conn, from int32, body string) (bool, error) {
+	// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
+	// would not see the work of a migration that it has waited for.
+	const isolation, hasWritten = "set transaction isolation level read committed;\n", "select pg_catalog.pg_current_xact_id_if_assigned() is not null"
+	results, err := conn.PgConn().Exec(ctx, isolation+migrationStatement(m.Schema, from+1, m.lockTimeout, body)+hasWritten).ReadAll()
+	if err != nil {
+		return false, fmt.Errorf("migrating schema %q from version %d: %w", m.Schema, from, err)
+	}
+	return string(results[len(results)-1].Rows[0][0]) == "t", nil
 }
 
 // readSchema returns what the schema contains. It waits at most m.lockTimeout for a lock.
@@ -174,7 +189,7 @@ func isLockFailure(err error) bool {
 	return ok && (pgErr.Code == "55P03" || pgErr.Code == "40P01") // lock_not_available, deadlock_detected
 }
 
-// migrationStatement returns the statement that brings a schema from the previous version to this one, by executing body. The statement
+// migrationStatement returns the statement that executes body if the schema has the version before this one. The statement
 // fails if it has to wait longer than lockTimeout for a lock.
 func migrationStatement(schema string, version int32, lockTimeout time.Duration, body string) string {
 	data := templateData(schema)

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"text/template"
 	"time"
@@ -72,23 +73,23 @@ func CheckSchemaName(name string) error {
 // templateData returns the values that the SQL files can use, as in {{.schema}}. Names of tables and other objects are quoted as
 // identifiers. If the key ends in _literal, they are quoted as string literals instead.
 func templateData(schema string) map[string]any {
+	name := quoteName(schema)
 	return map[string]any{
 		"clock_tolerance":          fmt.Sprint(ClockTolerance.Seconds(), " seconds"),
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
 		"commit_class":             commitLockClass,
-		"queued_flag":              "outbox_relay.queued_" + shortHash(schema),
 		"notifier_class":           notifierLockClass,
-		"commits_literal":          quoteLiteral(pgx.Identifier{schema, "commits"}.Sanitize()),
-		"schema":                   pgx.Identifier{schema}.Sanitize(),
-		"owner_literal":            quoteLiteral(pgx.Identifier{schema, "owner"}.Sanitize()),
+		"schema":                   name,
 		"schema_literal":           quoteLiteral(schema),
-		"heartbeat_literal":        quoteLiteral(pgx.Identifier{schema, "heartbeat"}.Sanitize()),
-		"table_literal":            quoteLiteral(pgx.Identifier{schema, "events"}.Sanitize()),
-		"new_literal":              quoteLiteral(pgx.Identifier{schema, "events_new"}.Sanitize()),
-		"due_literal":              quoteLiteral(pgx.Identifier{schema, "events_due"}.Sanitize()),
-		"parked_literal":           quoteLiteral(pgx.Identifier{schema, "events_parked"}.Sanitize()),
-		"sequence_literal":         quoteLiteral(pgx.Identifier{schema, "events_sequence_seq"}.Sanitize()),
+		"commits_literal":          quoteLiteral(name + ".commits"),
+		"owner_literal":            quoteLiteral(name + ".owner"),
+		"heartbeat_literal":        quoteLiteral(name + ".heartbeat"),
+		"table_literal":            quoteLiteral(name + ".events"),
+		"new_literal":              quoteLiteral(name + ".events_new"),
+		"due_literal":              quoteLiteral(name + ".events_due"),
+		"parked_literal":           quoteLiteral(name + ".events_parked"),
+		"sequence_literal":         quoteLiteral(name + ".events_sequence_seq"),
 	}
 }
 
@@ -117,6 +118,30 @@ func ApplicationName(schema, instance string) string {
 func shortHash(schema string) string {
 	sum := sha256.Sum256([]byte(schema))
 	return hex.EncodeToString(sum[:4])
+}
+
+// keywords are the words that PostgreSQL does not accept as a name in all places.
+var keywords = strings.Fields(`
+	all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case cast char character check
+	coalesce collate collation column concurrently constraint create cross current_catalog current_date current_role current_schema
+	current_time current_timestamp current_user dec decimal default deferrable desc distinct do else end except exists extract false fetch
+	float for foreign freeze from full grant greatest group grouping having ilike in initially inner inout int integer intersect interval
+	into is isnull join json json_array json_arrayagg json_exists json_object json_objectagg json_query json_scalar json_serialize json_table
+	json_value lateral leading least left like limit localtime localtimestamp merge_action national natural nchar none normalize not notnull
+	null nullif numeric offset on only or order out outer overlaps overlay placing position precision primary real references returning right
+	row select session_user setof similar smallint some substring symmetric system_user table tablesample then time timestamp to trailing
+	treat trim true union unique user using values varchar variadic verbose when where window with xmlattributes xmlconcat xmlelement
+	xmlexists xmlforest xmlnamespaces xmlparse xmlpi xmlroot xmlserialize xmltable`)
+
+var plainName = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)
+
+// quoteName returns a name as an SQL identifier. Like pg_dump, it adds quotes only if they are needed. So a tool that replaces a schema's
+// name in a dump also finds it in the bodies of functions.
+func quoteName(name string) string {
+	if plainName.MatchString(name) && !slices.Contains(keywords, name) {
+		return name
+	}
+	return pgx.Identifier{name}.Sanitize()
 }
 
 // quoteLiteral returns s as an SQL string literal. Like PostgreSQL's quote_literal, it is correct for any value of

@@ -35,11 +35,17 @@ func (e *SchemaError) Error() string {
 
 // schemaContents is the row of the statement InspectSchema, and that of the view schema_version.
 type schemaContents struct {
-	UntrustedOwner *string // quoted; nil if the owner is trusted
-	VersionKind    *string // pg_class.relkind of schema_version; nil if that does not exist
-	IsOlderForm    bool    // whether the table has a column that only builds before the first release have created
-	Version        int32   // 0 if there is no outbox
-	OldestRelay    int32   // the version that a build must know to use the schema
+	UntrustedOwner  *string // quoted; nil if the owner is trusted
+	VersionKind     *string // pg_class.relkind of schema_version; nil if that does not exist
+	IsOlderForm     bool    // whether the table has a column that only builds before the first release have created
+	NameInFunctions *string // the schema that the function enqueue names; nil if it was dropped or rewritten
+	Version         int32   // 0 if there is no outbox
+	OldestRelay     int32   // the version that a build must know to use the schema
+}
+
+// needsRepair reports whether the outbox was copied or renamed in a way that has left another schema's name in its functions.
+func (c *schemaContents) needsRepair(schema string) bool {
+	return c.Version > 0 && c.NameInFunctions != nil && *c.NameInFunctions != quoteName(schema)
 }
 
 // inspectSchema returns what the system catalogs say about a schema, or a *SchemaError if it must be left alone.
@@ -91,6 +97,8 @@ func ReadVersion(ctx context.Context, db Database, schema string) (int32, error)
 			"upgrade outbox-relay", c.Version, c.OldestRelay, Version())
 	case c.Version < Version():
 		return 0, refuse(schema, "has version %d, this build wants %d: run `outbox-relay migrate`", c.Version, Version())
+	case c.needsRepair(schema):
+		return 0, refuse(schema, "was copied or renamed, and its functions still name schema %s: run `outbox-relay migrate`", *c.NameInFunctions)
 	default:
 		return c.Version, nil
 	}

@@ -5,6 +5,7 @@
 --     the first call in a session, and that could be a temporary domain of the caller.
 --   - A call of one of these functions passes the exact types, so that no overload in the schema fits better.
 --   - A SECURITY DEFINER function is revoked from PUBLIC.
+-- Only the bodies of functions contain the schema's name, and always before a dot, as tools that copy schemas expect (sql/copy_test.go).
 
 -- The version is a view and not a row, so that a dump without data contains it, and it remains when tests empty all tables. Each later
 -- migration replaces the view. It raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
@@ -242,7 +243,8 @@ revoke execute on function {{.schema}}.notify_relays from public;
 
 -- The first row of a transaction sets a flag, so that the trigger is queued once and not for each row. Each outbox has its own flag.
 create constraint trigger events_notify after insert on {{.schema}}.events deferrable initially deferred
-  for each row when (case when current_setting('{{.queued_flag}}', true) = 'y' then false else set_config('{{.queued_flag}}', 'y', true) is not null end)
+  for each row when (case when current_setting(concat('outbox_relay.queued_', new.tableoid), true) = 'y' then false
+                          else set_config(concat('outbox_relay.queued_', new.tableoid), 'y', true) is not null end)
   execute function {{.schema}}.notify_relays();
 
 -- Adds an event, and returns its id. It does the same as an INSERT, and the caller needs the same privileges.
@@ -261,11 +263,15 @@ create function {{.schema}}.enqueue(
   bulk           boolean     default false,
   payload_bytes  bytea       default null,
   properties     jsonb       default null,
-  mandatory      boolean     default null
+  mandatory      boolean     default null,
+  own_table      regclass    default {{.table_literal}} -- not for callers: unlike the body, a default follows a renamed schema
 ) returns uuid
 language plpgsql
 as $$
 begin
+  if own_table operator(pg_catalog.<>) {{.table_literal}}::pg_catalog.regclass then
+    raise exception 'the schema of % was copied or renamed: run `outbox-relay migrate` for it', own_table;
+  end if;
   enqueue.id := coalesce(enqueue.id, {{.schema}}.uuid_v7());
   insert into {{.schema}}.events
     (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, available_at, content_type, ordering_key, bulk,
@@ -366,7 +372,7 @@ end $$;
 
 -- Asks the relay for a scan, at the commit.
 create function {{.schema}}.wake_relays() returns void language sql
-as $$ select pg_notify('outbox_relay', {{.schema_literal}}) where pg_notification_queue_usage() < 0.25 $$;
+as $$ select pg_notify('outbox_relay', (parse_ident({{.table_literal}}))[1]) where pg_notification_queue_usage() < 0.25 $$;
 
 -- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
 -- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
