@@ -45,15 +45,24 @@ func TestMigrationsAtOnceInASerializableDatabase(t *testing.T) {
 	}
 }
 
-func TestTableOfAnotherProgramIsLeftAlone(t *testing.T) {
+func TestClashOfNamesGetsAdvice(t *testing.T) {
 	t.Parallel()
 	conn := open(t, stacktest.NewDatabase(t))
-	exec(t, conn, "create schema outbox; create table outbox.events ()")
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "choose another --schema") {
-		t.Error(err)
-	}
-	if n := one[int](t, conn, "select count(*) from pg_class where relnamespace = 'outbox'::regnamespace"); n != 1 {
-		t.Errorf("the schema has %d relations", n)
+	for name, create := range map[string]string{
+		"events":  "create table acme.events ()",
+		"audit":   "create table acme.audit ()",
+		"status":  "create type acme.status as enum ()",
+		"uuid_v7": "create function acme.uuid_v7() returns uuid language sql as 'select null::uuid'",
+		"cancel":  "create function acme.cancel(order_id integer) returns void language sql as ''",
+	} {
+		exec(t, conn, "drop schema if exists acme cascade; create schema acme;"+create)
+		err := sql.Migrate(t.Context(), conn, "acme", nil)
+		if err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "choose another --schema, such as acme_outbox") {
+			t.Errorf("%s: %v", name, err)
+		}
+		if n := one[int](t, conn, "select count(*) from pg_depend where refobjid = 'acme'::regnamespace"); n != 1 {
+			t.Errorf("%s: the schema has %d objects", name, n)
+		}
 	}
 }
 

@@ -29,8 +29,6 @@ elsif has_view then
   if exists (select from pg_attribute where attrelid = to_regclass({{.table_literal}}) and attname = 'lease_expiries') then
     raise 'schema % was created by an earlier build, and can''t be upgraded: `outbox-relay migrate` says how to move', {{.schema_literal}};
   end if;
-elsif exists (select from pg_tables where schemaname = {{.schema_literal}} and tablename in ('events', 'schema_version')) then
-  raise 'schema % has tables, but no view schema_version: if they belong to another program, choose another --schema', {{.schema_literal}};
 end if;
 
 if previous_version < {{.version}} - 1 then
@@ -41,4 +39,6 @@ elsif previous_version < {{.version}} then
 end if;
 perform set_config('lock_timeout', previous_lock_timeout, true);
 perform set_config('search_path', previous_search_path, true);
+exception when duplicate_table or duplicate_object or duplicate_function or ambiguous_function then
+  raise '%: the outbox needs a schema of its own, so choose another --schema, such as %_outbox (docs/tenants.md)', sqlerrm, {{.schema_literal}};
 end $migration$;
