@@ -39,6 +39,7 @@ var Statuses = []Status{Pending, Publishing, Published, Failed, Dead, Discarded}
 // Event is a claimed row of the outbox.
 type Event struct {
 	Outbox string // the name of the event's outbox
+	Source string // that name and a random id, so that it differs even for outboxes with the same name
 
 	ID            uuid.UUID
 	Sequence      int64

@@ -22,7 +22,8 @@ type Message struct {
 	key           orderingKey
 
 	EventID       uuid.UUID // the event's id; it is the same in each delivery of the event
-	Source        string    // name of the event's outbox; empty if the message has no header x-outbox
+	Outbox        string    // name of the event's outbox; empty if the message has no header x-outbox
+	Source        string    // differs for any two outboxes, even with the same name; empty if the message has no header x-outbox-source
 	AggregateType string
 	AggregateID   string
 	Sequence      int64  // the event's number in the outbox, from 1; 0 if the message has no header x-outbox-sequence
@@ -60,6 +61,7 @@ func (o Outcome) String() string {
 func (o *Options) parseMessage(d *amqp.Delivery) (m *Message, err error) {
 	m = &Message{Delivery: *d, original: d, key: orderingKeyOf(d)}
 	m.Acknowledger = nil
+	m.Outbox, _ = d.Headers["x-outbox"].(string)
 	m.AggregateType, _ = d.Headers["x-outbox-aggregate-type"].(string)
 	m.AggregateID, _ = d.Headers["x-outbox-aggregate-id"].(string)
 	m.Source, m.OrderingKey = m.key.source, m.key.key

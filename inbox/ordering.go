@@ -14,7 +14,7 @@ type orderingKey struct {
 
 func orderingKeyOf(d *amqp.Delivery) orderingKey {
 	var k orderingKey
-	k.source, _ = d.Headers["x-outbox"].(string)
+	k.source, _ = d.Headers["x-outbox-source"].(string)
 	if k.key, _ = d.Headers["x-outbox-ordering-key"].(string); k.key == "" {
 		k.deliveryTag = d.DeliveryTag
 	}

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -69,11 +68,7 @@ func (o *outbox) dump(flags ...string) []byte {
 func (o *outbox) restore(dump []byte) {
 	o.tb.Helper()
 	o.exec("drop schema outbox cascade")
-	psql := stacktest.PostgresCommand(o.tb, "psql", "--no-psqlrc", "-1", "-v", "ON_ERROR_STOP=1", o.databaseURL)
-	psql.Stdin = bytes.NewReader(dump)
-	if out, err := psql.CombinedOutput(); err != nil {
-		o.tb.Fatalf("%v\n%s", err, out)
-	}
+	o.load(dump)
 	o.pool.Reset() // because of its prepared statements
 }
 

@@ -95,11 +95,13 @@ func TestHeadersOfEveryType(t *testing.T) {
 		"fraction": 0.25, "array": [1, "a", [null], {"b": false}], "object": {"in": {"side": [2.5]}},
 		"x-outbox-attempt": 99, "traceparent": "00-1-2-01"}'`)
 	got := next().Headers
+	var id string
+	must(t, o.pool.QueryRow(t.Context(), "select id from outbox.source").Scan(&id))
 	want := amqp.Table{
 		"text": "é 📮", "empty": "", "true": true, "null": nil, "integer": int64(-7),
 		"20 digits": "12345678901234567890", "fraction": 0.25, "array": []any{int64(1), "a", []any{nil}, amqp.Table{"b": false}},
 		"object": amqp.Table{"in": amqp.Table{"side": []any{2.5}}}, "traceparent": "00-1-2-01",
-		"x-outbox-attempt": "1", "x-outbox-sequence": "1",
+		"x-outbox-attempt": "1", "x-outbox-sequence": "1", "x-outbox-source": o.schema + "/" + id,
 		"x-outbox": o.schema, "x-outbox-aggregate-type": "test", "x-outbox-aggregate-id": "1",
 	}
 	if !reflect.DeepEqual(got, want) {

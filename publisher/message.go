@@ -70,6 +70,7 @@ func (m *message) headers() (amqp.Table, error) {
 		return nil, err
 	}
 	headers["x-outbox"] = m.Outbox // replaces a header of the producer
+	headers[headerPrefix+"source"] = m.Source
 	headers[headerPrefix+"aggregate-type"] = m.AggregateType
 	headers[headerPrefix+"aggregate-id"] = m.AggregateID
 	headers[headerPrefix+"sequence"] = strconv.FormatInt(m.Sequence, 10)

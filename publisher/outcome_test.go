@@ -38,7 +38,7 @@ func TestAcked(t *testing.T) {
 			t.Errorf("got %+v of %+v", got, e)
 		}
 		want := amqp.Table{
-			"x-outbox": "", "x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": fmt.Sprint(i),
+			"x-outbox": "", "x-outbox-source": "", "x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": fmt.Sprint(i),
 			"x-outbox-sequence": fmt.Sprint(i + 1), "x-outbox-attempt": "1",
 		}
 		switch i {

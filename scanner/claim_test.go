@@ -24,9 +24,9 @@ func TestClaimReadsAllColumns(t *testing.T) {
 	want := event.Event{
 		ID: got.ID, Sequence: 1, AggregateType: "order", AggregateID: "7", Type: "paid", Payload: []byte(`{"a":  1}`), ContentType: "text/x",
 		Headers: []byte(`{"h": 1}`), Properties: []byte(`{"type": "t"}`), Mandatory: new(false), RoutingKey: new("route"), Exchange: new(""),
-		OrderingKey: "k", Attempt: 1, CreatedAt: got.CreatedAt, ClaimedAt: got.ClaimedAt, LagAtClaim: got.LagAtClaim,
+		OrderingKey: "k", Attempt: 1, Source: got.Source, CreatedAt: got.CreatedAt, ClaimedAt: got.ClaimedAt, LagAtClaim: got.LagAtClaim,
 	}
-	if !reflect.DeepEqual(got, want) || got.CreatedAt.IsZero() || got.LagAtClaim <= 0 {
+	if !reflect.DeepEqual(got, want) || got.Source == "" || got.CreatedAt.IsZero() || got.LagAtClaim <= 0 {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	for i, want := range []string{"application/octet-stream\x00\xff", "application/octet-stream", "application/json1", ""} {

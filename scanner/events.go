@@ -41,7 +41,7 @@ func (s *Scanner) readEvents(rows pgx.Rows) (events []Claimed, err error) {
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &payload,
 		"payload_bytes": &payloadBytes, "properties": &e.Properties, "mandatory": &e.Mandatory,
 	}.targets(rows)
-	blank := event.Event{Outbox: s.opts.Name, ClaimedAt: time.Now()}
+	blank := event.Event{Outbox: s.opts.Name, Source: s.source, ClaimedAt: time.Now()}
 	for rows.Next() {
 		e.Event = blank
 		if err := rows.Scan(targets...); err != nil {

@@ -44,14 +44,19 @@ func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
 // TakeOver begins a term, and promises a sign of life within validFor. It returns false if another relay was quicker, or if a statement
 // of the previous term is still running. If that statement waits for its relay, TakeOver ends its session, so that the next call succeeds.
 func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor time.Duration) (ok bool, err error) {
-	changed, err := exec(ctx, s.queryOnce, s.statements.TakeOver, namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor})
+	args := namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor}
+	ids, err := queryAll(ctx, s.queryOnce, pgx.RowTo[string], s.statements.TakeOver, args)
 	if isLockTimeout(err) {
 		_, err = exec(ctx, s.queryOnce, s.statements.EndFrozenOwner, nil)
 	}
 	if err != nil {
 		return false, fmt.Errorf("taking over the outbox: %w", err)
 	}
-	return changed > 0, nil
+	if len(ids) == 0 {
+		return false, nil
+	}
+	s.source = s.opts.Name + "/" + ids[0]
+	return true, nil
 }
 
 // Heartbeat promises the next sign of life within validFor, unless the term is over. Claim and Scan do so, too.

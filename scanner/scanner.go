@@ -27,8 +27,8 @@ type Options struct {
 	ContinueAfterDead bool          // whether a DEAD event lets the later ones of its ordering key pass
 }
 
-// Scanner works on one outbox. Only one goroutine at a time may call Claim, and the same holds for Prune. Any goroutine may call the other
-// methods. The Scanner starts no goroutine.
+// Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Prune. Any goroutine may
+// call the other methods. The Scanner starts no goroutine.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements
@@ -37,6 +37,7 @@ type Scanner struct {
 	numbered     sync.Map // a numberedStatement for the text of each statement that was executed
 	descriptions sync.Map // a *pgconn.StatementDescription for the text of each statement that was executed behind a pooler
 
+	source       string        // for event.Event.Source; read for each term, because the outbox may have been replaced
 	claimTimeout time.Duration // of the next claim
 	pruner       pruner
 	maxCounted   int // the gauges count up to this many events in each state, and estimate the rest

@@ -41,7 +41,7 @@ begin
   grant select, update, delete on outbox.events to outbox_relay;
   grant select on sequence outbox.events_sequence_seq, outbox.commits to outbox_relay;
   grant select on outbox.schema_version, outbox.pauses to outbox_relay;
-  grant select, insert, update, delete on outbox.owner, outbox.relays to outbox_relay;
+  grant select, insert, update, delete on outbox.owner, outbox.relays, outbox.source to outbox_relay;
   grant select, update on sequence outbox.heartbeat to outbox_relay;
   grant execute on function outbox.extend_timeline to outbox_relay;
 

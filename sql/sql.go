@@ -81,6 +81,7 @@ func templateData(schema string) map[string]any {
 		"commit_class":             commitLockClass,
 		"notifier_class":           notifierLockClass,
 		"schema":                   name,
+		"schema_hash":              shortHash(schema),
 		"schema_literal":           quoteLiteral(schema),
 		"commits_literal":          quoteLiteral(name + ".commits"),
 		"owner_literal":            quoteLiteral(name + ".owner"),

@@ -126,11 +126,11 @@ func TestSlowRetriesLeaveWorkersForNewEvents(t *testing.T) {
 func TestOtherKeysPassAFailingKey(t *testing.T) {
 	t.Parallel()
 	env := newOrderedEnv(t)
-	failing := amqp.Table{"x-outbox": "eu", "x-outbox-ordering-key": "order/1"}
+	failing := amqp.Table{"x-outbox-source": "eu", "x-outbox-ordering-key": "order/1"}
 	env.publishMany(1, "fails", failing)
 	env.publishMany(1500, "waits", failing)
-	env.publishMany(5, "{}", amqp.Table{"x-outbox": "eu", "x-outbox-ordering-key": "order/2"})
-	env.publishMany(5, "{}", amqp.Table{"x-outbox": "us", "x-outbox-ordering-key": "order/1"})
+	env.publishMany(5, "{}", amqp.Table{"x-outbox-source": "eu", "x-outbox-ordering-key": "order/2"})
+	env.publishMany(5, "{}", amqp.Table{"x-outbox-source": "us", "x-outbox-ordering-key": "order/1"})
 	env.publishMany(5, "{}", amqp.Table{"x-outbox-ordering-key": "order/1"})
 	stop := env.consume(env.failingOptions())
 	env.await(15, inbox.Handled)
@@ -187,7 +187,7 @@ func TestLatestOnlyKeepsSourcesApart(t *testing.T) {
 		source, sequence, _ := strings.Cut(event, " ")
 		headers := amqp.Table{"x-outbox-aggregate-type": "order", "x-outbox-aggregate-id": "42", "x-outbox-sequence": sequence}
 		if source != "" {
-			headers["x-outbox"] = source
+			headers["x-outbox-source"] = source
 		} else { // from another publisher than the relay
 			headers["x-outbox-sequence"] = int32(1)
 		}

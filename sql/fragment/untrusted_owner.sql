@@ -3,8 +3,7 @@
 (select min(owner::regrole::text)
  from pg_namespace n
  cross join lateral (select n.nspowner
-                     union
-                     select relowner from pg_class
-                     where relnamespace = n.oid and relname in ('schema_version', 'events', 'events_sequence_seq', 'pauses', 'owner', 'relays')) o (owner)
+                     union select relowner from pg_class
+                     where relnamespace = n.oid and relname in ('schema_version', 'events', 'events_sequence_seq', 'pauses', 'owner', 'relays', 'source')) o (owner)
  where n.nspname = {{.}} and not pg_has_role(owner, current_user, 'member') and not {{template "is_administrator.sql" "owner"}})
 {{- "" -}}

@@ -547,6 +547,13 @@ create unlogged table {{.schema}}.owner (
 -- It is not unlogged, because PostgreSQL can lose such a sequence if a standby is promoted soon after its creation ("bad magic number").
 create sequence {{.schema}}.heartbeat;
 
+-- The id by which consumers tell outboxes apart (docs/consumers.md, "Events of several outboxes"). The first owner adds the row, so a template
+-- has none, and a backup keeps it. A copy under another name gets its own. The key is a hash, because tools replace the name in dumps.
+create table {{.schema}}.source (
+  schema_hash text not null primary key,
+  id          text not null default right(gen_random_uuid()::text, 12)
+);
+
 -- The latest report of each relay. Each relay writes one regularly. `outbox-relay status` reads the reports here, because it can run on
 -- another host than the relays.
 create table {{.schema}}.relays (
@@ -593,7 +600,7 @@ $$;
 -- The latest event of each aggregate that a consumer has handled, for consumers that drop an event if a later one was handled before.
 create table {{.schema}}.inbox_sequences (
   consumer       text        not null,
-  source         text        not null, -- name of the outbox, because each outbox has its own aggregates and its own sequence
+  source         text        not null, -- the outbox, because each outbox has its own aggregates and its own sequence
   aggregate_type text        not null,
   aggregate_id   text        not null,
   sequence       bigint      not null,
@@ -606,7 +613,7 @@ create index inbox_sequences_processed_at on {{.schema}}.inbox_sequences (consum
 comment on table {{.schema}}.inbox_sequences is 'the x-outbox-sequence of the latest event of each aggregate that a consumer has handled';
 
 -- Returns true if the consumer has handled no later event of the aggregate, and records this event as the latest. Other transactions that
--- call is_latest for the same aggregate wait until the caller's transaction has ended. source is the message's header x-outbox; null means ''.
+-- call is_latest for the same aggregate wait until the caller's transaction has ended. source is the header x-outbox-source; null means ''.
 create function {{.schema}}.is_latest(consumer text, source text, aggregate_type text, aggregate_id text, sequence bigint) returns boolean
 language sql volatile
 as $$

@@ -8,7 +8,7 @@ with schema as materialized (
   where nspname = @schema::text
 ), tables as materialized ( -- those that relays and SECURITY DEFINER functions change
   select c.oid, s.name || '.' || relname as name, relacl
-  from schema s join pg_class c on relnamespace = s.oid and relname in ('events', 'audit', 'pauses', 'relays', 'owner')
+  from schema s join pg_class c on relnamespace = s.oid and relname in ('events', 'audit', 'pauses', 'relays', 'owner', 'source')
   where has_outbox
 ), owners as not materialized (
   select classid, objid, refobjid as role from pg_shdepend

@@ -1,5 +1,8 @@
--- Begins the term @term of the relay @relay, if the outbox has no owner, or still has the term @previous. Returns a row if so.
+-- Begins the term @term of the relay @relay, if the outbox has no owner, or still has the term @previous. Returns the outbox's id if so.
 -- It has to wait for the statements that have locked the previous term. So none of them commits afterwards.
-insert into {{.schema}}.owner as o (term, instance) values (@term::bigint, @relay::text)
-on conflict (is_only) do update set term = excluded.term, instance = excluded.instance, since = excluded.since where o.term = @previous::bigint
-returning setval({{.heartbeat_literal}}, (date_part('epoch', clock_timestamp() + @valid_for::interval) * 1000)::bigint)
+with begun as (
+  insert into {{.schema}}.owner as o (term, instance) values (@term::bigint, @relay::text)
+  on conflict (is_only) do update set term = excluded.term, instance = excluded.instance, since = excluded.since where o.term = @previous::bigint
+  returning setval({{.heartbeat_literal}}, (date_part('epoch', clock_timestamp() + @valid_for::interval) * 1000)::bigint))
+insert into {{.schema}}.source as s (schema_hash) select '{{.schema_hash}}' from begun
+on conflict (schema_hash) do update set id = s.id returning id

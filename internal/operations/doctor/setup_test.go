@@ -64,7 +64,8 @@ func TestSetupThatKeepsRelaysFromWorking(t *testing.T) {
 			role := "relay_" + strings.ToLower(rand.Text()[:8])
 			env.exec("create role "+role, "grant usage on schema outbox to "+role, "grant select, update, delete on outbox.events to "+role,
 				"grant select on outbox.schema_version, outbox.pauses to "+role, "grant select on sequence outbox.events_sequence_seq, outbox.commits to "+role,
-				"grant select, insert, update, delete on outbox.relays, outbox.owner to "+role, "grant select, update on sequence outbox.heartbeat to "+role)
+				"grant select, insert, update, delete on outbox.relays, outbox.owner, outbox.source to "+role,
+				"grant select, update on sequence outbox.heartbeat to "+role)
 			defer env.exec("drop owned by "+role, "drop role "+role)
 			env.exec(strings.Split(strings.ReplaceAll(test.statement, "$relay", role), "; ")...)
 			findings, err := setup.Check(t.Context(), env.conn, "outbox", true, role)
