@@ -111,6 +111,8 @@ func newPage(t *testing.T, path, databaseURL, amqpURL string) *page {
 		p.blocks[found[1]] = here.Replace(found[2])
 	}
 	for name, program := range map[string]string{
+		"pg_dump":      stacktest.PostgresCommand(t, "pg_dump").Path,
+		"psql":         stacktest.PostgresCommand(t, "psql").Path,
 		"outbox-relay": binary,
 		"rabbitmqctl":  os.Getenv("OUTBOX_TEST_RABBITMQCTL"),
 		"python3":      "/usr/bin/python3", // Debian's packages are for Debian's Python
@@ -137,7 +139,7 @@ func (p *page) command(name, text string) *exec.Cmd {
 func (p *page) run(name string) {
 	p.t.Helper()
 	said, err := p.command(name, p.blocks[name]).CombinedOutput()
-	if err != nil || strings.Contains(string(said), "ERROR") {
+	if err != nil || strings.Contains(string(said), "ERROR:") {
 		p.t.Fatalf("%s: %v\n%s", name, err, said)
 	}
 	p.t.Logf("%s:\n%s", name, said)
