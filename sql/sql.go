@@ -73,12 +73,16 @@ func CheckSchemaName(name string) error {
 // templateData returns the values that the SQL files can use, as in {{.schema}}. Names of tables and other objects are quoted as
 // identifiers. If the key ends in _literal, they are quoted as string literals instead.
 func templateData(schema string) map[string]any {
-	name := quoteName(schema)
+	name, inSetting := quoteName(schema), schema
+	if name != schema {
+		inSetting = "_" + shortHash(schema)
+	}
 	return map[string]any{
 		"clock_tolerance":          fmt.Sprint(ClockTolerance.Seconds(), " seconds"),
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
 		"commit_class":             commitLockClass,
+		"queued_flag":              "outbox_relay.queued." + inSetting + ".events",
 		"notifier_class":           notifierLockClass,
 		"schema":                   name,
 		"schema_hash":              shortHash(schema),
@@ -121,10 +125,10 @@ func shortHash(schema string) string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// keywords are the words that PostgreSQL does not accept as a name in all places.
+// keywords are the words that SQL or PL/pgSQL does not accept as a name in all places.
 var keywords = strings.Fields(`
-	all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case cast char character check
-	coalesce collate collation column concurrently constraint create cross current_catalog current_date current_role current_schema
+	all analyse analyze and any array as asc asymmetric authorization begin between bigint binary bit boolean both case cast char character
+	check coalesce collate collation column concurrently constraint create cross current_catalog current_date current_role current_schema
 	current_time current_timestamp current_user dec decimal default deferrable desc distinct do else end except exists extract false fetch
 	float for foreign freeze from full grant greatest group grouping having ilike in initially inner inout int integer intersect interval
 	into is isnull join json json_array json_arrayagg json_exists json_object json_objectagg json_query json_scalar json_serialize json_table

@@ -5,7 +5,7 @@
 --     the first call in a session, and that could be a temporary domain of the caller.
 --   - A call of one of these functions passes the exact types, so that no overload in the schema fits better.
 --   - A SECURITY DEFINER function is revoked from PUBLIC.
--- Only the bodies of functions contain the schema's name, and always before a dot, as tools that copy schemas expect (sql/copy_test.go).
+-- In the bodies of functions and in strings, the schema's name is always followed by a dot, as tools that copy schemas expect.
 
 -- The version is a view and not a row, so that a dump without data contains it, and it remains when tests empty all tables. Each later
 -- migration replaces the view. It raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
@@ -243,8 +243,7 @@ revoke execute on function {{.schema}}.notify_relays from public;
 
 -- The first row of a transaction sets a flag, so that the trigger is queued once and not for each row. Each outbox has its own flag.
 create constraint trigger events_notify after insert on {{.schema}}.events deferrable initially deferred
-  for each row when (case when current_setting(concat('outbox_relay.queued_', new.tableoid), true) = 'y' then false
-                          else set_config(concat('outbox_relay.queued_', new.tableoid), 'y', true) is not null end)
+  for each row when (case when current_setting('{{.queued_flag}}', true) = 'y' then false else set_config('{{.queued_flag}}', 'y', true) is not null end)
   execute function {{.schema}}.notify_relays();
 
 -- Adds an event, and returns its id. It does the same as an INSERT, and the caller needs the same privileges.
