@@ -2,6 +2,8 @@ package integration_test
 
 import (
 	"bytes"
+	"crypto/rand"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -13,15 +15,25 @@ import (
 // source starts a relay for one event, and returns the header x-outbox-source of its message.
 func (o *outbox) source(next func() amqp.Delivery) string {
 	o.tb.Helper()
-	o.exec("select " + o.schema + ".enqueue('order', '42', 'order.changed', '{}', headers => '{\"x-outbox-source\": \"forged\"}')")
+	eventType := rand.Text()
+	o.exec("select "+o.schema+`.enqueue('order', '42', $1, '{}', headers => '{"x-outbox-source": "forged"}')`, eventType)
 	relay := o.relay(noScan).ready()
-	source, _ := next().Headers["x-outbox-source"].(string)
+	source := sourceOf(eventType, next)
 	o.allPublished()
 	relay.stop()
 	if !strings.HasPrefix(source, o.schema+"/") {
 		o.tb.Fatalf("the source of %s is %q", o.schema, source)
 	}
 	return source
+}
+
+// sourceOf returns the header x-outbox-source of the next message of a type. It skips duplicates of earlier events.
+func sourceOf(eventType string, next func() amqp.Delivery) string {
+	for {
+		if m := next(); m.RoutingKey == eventType {
+			return fmt.Sprint(m.Headers["x-outbox-source"])
+		}
+	}
 }
 
 // load runs a dump in the outbox's database.
@@ -93,13 +105,13 @@ func TestOutboxThatIsReplacedUnderARelayIsANewSource(t *testing.T) {
 	next := o.mailbox()
 	relay := o.relay("--scan-interval=200ms").ready()
 	o.insert(newLedger(), "old", 1)
-	old := next().Headers["x-outbox-source"]
+	old := sourceOf("old", next)
 	o.allPublished()
 	o.exec("alter schema outbox rename to old")
 	o.migrate()
 	o.insert(newLedger(), "new", 1)
-	if m := next(); m.RoutingKey != "new" || m.Headers["x-outbox-source"] == old {
-		t.Errorf("event %s has the source %s, after %s", m.RoutingKey, m.Headers["x-outbox-source"], old)
+	if sourceOf("new", next) == old {
+		t.Errorf("both outboxes have the source %s", old)
 	}
 	relay.stop()
 }
