@@ -48,12 +48,11 @@ begin
   -- For people on call. They may read events and insert a test event. They redeliver, discard, pause and resume with functions that run with
   -- the rights of the schema's owner.
   grant usage on schema outbox to outbox_operator;
-  grant select on outbox.events to outbox_operator;
   grant select on sequence outbox.events_sequence_seq, outbox.heartbeat to outbox_operator;
   grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
                 payload_bytes, properties, mandatory)
     on outbox.events to outbox_operator;
-  grant select on outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.owner, outbox.pauses to outbox_operator;
+  grant select on outbox.events, outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.owner, outbox.pauses to outbox_operator;
   grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume to outbox_operator;
 
   -- For consumers. They record in the inbox which events they have handled, and prune the inbox.

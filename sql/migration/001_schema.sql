@@ -10,7 +10,6 @@
 -- The version is a view and not a row, so that a dump without data contains it, and it remains when tests empty all tables. Each later
 -- migration replaces the view. It raises oldest_relay if older programs would misunderstand the schema. They refuse to work then.
 create view {{.schema}}.schema_version as select 1 as version, 1 as oldest_relay;
-comment on column {{.schema}}.schema_version.oldest_relay is 'relays and commands must know at least this version of the schema';
 
 -- ==== Events ====
 --
@@ -553,14 +552,13 @@ create table {{.schema}}.source (
   id          text not null default right(gen_random_uuid()::text, 12)
 );
 
--- The latest report of each relay. Each relay writes one regularly. `outbox-relay status` reads the reports here, because it can run on
+-- The latest report of each relay, written once a minute unless it is idle. `outbox-relay status` reads it here, because it can run on
 -- another host than the relays.
 create table {{.schema}}.relays (
   instance    text        not null primary key,
   reported_at timestamptz not null default clock_timestamp(),
   report      jsonb       not null
 );
-comment on table {{.schema}}.relays is 'the latest report of each relay about the events that it published, written once a minute unless it is idle';
 
 -- ==== Inbox ====
 --
