@@ -39,8 +39,6 @@ func TestMemoryIsBounded(t *testing.T) {
 	for name, values := range map[string]string{
 		"payloads": "to_json(repeat('x', 1 << 20)), null",
 		"headers":  "'{}', jsonb_build_object('h', repeat('x', 1 << 20))", // more than AMQP carries
-		// PostgreSQL stores each of these numbers in a few bytes, but sends 131,072 digits.
-		"numbers": "'{}', jsonb_build_object('n', array_fill(1e131071, array[8]))",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -120,7 +118,7 @@ func TestNoShapeUsesUpMemory(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	queue(t, o.consume("none"), "all-"+o.exchange, amqp.Table{"x-max-length": 1}, o.exchange, "#")
-	const numbers = "jsonb_build_object('type', array_fill(1e131071, array[100]))" // 13 MB as text
+	const numbers = `('{"type": [' || repeat('1e131071,', 9000) || '0]}')::json` // as jsonb, more than a gigabyte when it is read
 	shapes := []struct {
 		name, column, value, status string
 		events                      int

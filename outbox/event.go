@@ -171,7 +171,7 @@ func (e *Event) encodeHeaders(trace propagation.MapCarrier) (*string, error) {
 	}
 	object := string(text)
 	if strings.Contains(strings.ReplaceAll(object, `\\`, ""), `\u0000`) { // an escaped backslash begins no escape sequence
-		return nil, errors.New("Headers must not contain zero bytes, because PostgreSQL can't store them in jsonb")
+		return nil, errors.New("Headers must not contain zero bytes, because PostgreSQL's operators for JSON refuse them")
 	}
 	return &object, nil
 }

@@ -86,17 +86,22 @@ func toField(v any, depth int) (_ any, err error) {
 	return v, err
 }
 
-// toHeaderNumber converts a number, which PostgreSQL writes without an exponent, to an int64 or a float64. If neither type can hold all its
-// digits, it returns the text.
+// toHeaderNumber converts a JSON number to an int64 or a float64. If neither type can hold all its digits, it returns the text.
 func toHeaderNumber(text string) any {
 	if i, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return i
 	}
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil || strings.TrimRight(strconv.FormatFloat(f, 'f', -1, 64), "0.") != strings.TrimRight(text, "0.") {
+	if err != nil || significantDigits(strconv.FormatFloat(f, 'e', -1, 64)) != significantDigits(text) {
 		return text
 	}
 	return f
+}
+
+// significantDigits returns the digits of a number without its exponent, and without zeros at either end.
+func significantDigits(number string) string {
+	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
+	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "-0")
 }
 
 // fieldSize returns the size in bytes that a result of toField has in a message (AMQP 0-9-1, 4.2.5.5, with RabbitMQ's field types).

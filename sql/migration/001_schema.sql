@@ -38,8 +38,9 @@ $$;
 create domain {{.schema}}.status as text constraint must_be_one_of_six
   check (value in ('PENDING', 'PUBLISHING', 'PUBLISHED', 'FAILED', 'DEAD', 'DISCARDED'));
 create domain {{.schema}}.event_type as varchar(255) constraint must_not_be_empty check (value <> ''); -- usually also the routing key
-create domain {{.schema}}.headers as jsonb constraint must_be_a_json_object
-  check (jsonb_typeof(value) in ('object', 'null')); -- some ORMs send JSON's null instead of SQL's
+-- Headers and properties are json, because a jsonb of some kilobytes with numbers such as 1e131071 needs a gigabyte when it is read.
+create domain {{.schema}}.headers as json constraint must_be_a_json_object
+  check (json_typeof(value) in ('object', 'null')); -- some ORMs send JSON's null instead of SQL's
 
 -- The relay sends the columns of type varchar(255) as short strings of AMQP 0-9-1, which have at most 255 bytes. A text of 255 characters
 -- can have more bytes. The table does not check this, because six more domains would make a small transaction a tenth slower. The relay
@@ -96,7 +97,7 @@ create table {{.schema}}.events (
   timeline           jsonb,
   payload            json,
   payload_bytes      bytea,
-  properties         jsonb,
+  properties         json,
   mandatory          boolean,
   constraint events_pkey primary key (id)
 ) with (

@@ -59,8 +59,8 @@ func FuzzEventSize(f *testing.F) {
 	const payload, headers, properties, all = 1, 2, 4, 7
 	f.Add(`1`, uint16(20_000), uint16(2000), uint8(payload)) // json.Indent makes 83 MiB of this
 	f.Add(`1`, uint16(15_000), uint16(2000), uint8(all))
-	f.Add(`[]`, uint16(1), uint16(10_500), uint8(all))                   // too deep for package json
-	f.Add(`1e131071`, uint16(100), uint16(1), uint8(headers|properties)) // jsonb writes all the zeros
+	f.Add(`[]`, uint16(1), uint16(10_500), uint8(all)) // too deep for package json
+	f.Add(`1e131071`, uint16(100), uint16(1), uint8(headers|properties))
 	f.Add(`1e131071`, uint16(7), uint16(1), uint8(all))
 	f.Add(`"<&'>"`, uint16(60_000), uint16(1), uint8(all))
 	f.Add(`{"a": ["]", "[", {}], "é": "\u001b"}`, uint16(3), uint16(20), uint8(all))
@@ -74,12 +74,10 @@ func FuzzEventSize(f *testing.F) {
 		}
 		text := strings.Repeat("[", int(depth)) + strings.Repeat(element+",", int(count)) + "0" + strings.Repeat("]", int(depth))
 		statement, value := `update outbox.events set payload_bytes = null, payload = case when $2::int & 1 > 0 then $1::text::json end,
-			headers = case when $2 & 2 > 0 then jsonb_build_object('h', $1::text::jsonb) end,
-			properties = case when $2 & 4 > 0 then $1::text::jsonb end`, any(text)
+			headers = case when $2 & 2 > 0 then json_build_object('h', $1::text::json) end,
+			properties = case when $2 & 4 > 0 then $1::text::json end`, any(text)
 		if depth == 0 || !json.Valid([]byte(element)) {
 			statement, value = "update outbox.events set payload = null, payload_bytes = $1, headers = null, properties = to_jsonb($2::int)", []byte(text)
-		} else if columns&(headers|properties) != 0 && len(element)*int(count) > 4000 && strings.ContainsAny(element, "eE") {
-			t.Skip("numbers with exponents could become gigabytes in PostgreSQL")
 		}
 		_, err := p.db.Exec(t.Context(), statement, value, int(columns))
 		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && (pgErr.Code[:2] == "22" || pgErr.Code[:2] == "54") {
