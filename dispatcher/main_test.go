@@ -201,13 +201,10 @@ func (o *outbox) start(changes ...func(*settings)) *relay {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	table, err := scanner.New(db, scanner.Options{
+	table := scanner.New(db, scanner.Options{
 		Schema: "outbox", Instance: fmt.Sprintf("relay %p", r), Lease: s.lease, MaxEventBytes: 1 << 20, Retention: 72 * time.Hour,
 		ContinueAfterDead: s.Policy.ContinueAfterDead,
 	})
-	if err != nil {
-		o.t.Fatal(err)
-	}
 	r.Dispatcher = New(s.Options, table, o.broker, s.listener)
 	ctx, cancel := context.WithCancel(o.t.Context())
 	done := make(chan int)

@@ -113,13 +113,10 @@ func (o *outbox) report(err error) {
 // run stops in the same way, and returns a *sql.SchemaError.
 func (o *outbox) run(ctx context.Context) error {
 	r, e := o.relay, o.entry
-	table, err := scanner.New(e.db.pool, scanner.Options{
+	table := scanner.New(e.db.pool, scanner.Options{
 		Name: o.name, Schema: o.schema, Instance: r.options.Instance, Lease: e.Lease, Retention: e.Retention,
 		ContinueAfterDead: e.AfterDead == "continue", MaxEventBytes: e.MaxEventBytes,
 	})
-	if err != nil {
-		return err
-	}
 	if err := o.checkSchema(ctx, table); err != nil {
 		return err
 	}

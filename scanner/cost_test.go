@@ -123,8 +123,7 @@ func countedOwner(t *testing.T, table *table) (*owner, *bufferCounter) {
 	db, err := OpenDatabase(t.Context(), config, false)
 	check(t, err)
 	t.Cleanup(db.Close)
-	s, err := New(db, defaults())
-	check(t, err)
+	s := New(db, defaults())
 	for name, text := range statementsByName(s.statements) {
 		counter.names[text] = name
 	}

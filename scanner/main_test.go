@@ -82,10 +82,7 @@ func (t *table) scannerWith(behindPooler bool, o Options) *Scanner {
 		t.tb.Fatal(err)
 	}
 	t.tb.Cleanup(db.Close)
-	s, err := New(db, o)
-	if err != nil {
-		t.tb.Fatal(err)
-	}
+	s := New(db, o)
 	return s
 }
 

@@ -44,11 +44,11 @@ type Scanner struct {
 }
 
 // New returns a Scanner for an outbox of db.
-func New(db *Database, opts Options) (*Scanner, error) {
+func New(db *Database, opts Options) *Scanner {
 	statements := sql.ForRelay(opts.Schema)
 	s := &Scanner{db: db, opts: opts, statements: statements, claimTimeout: statementTimeout, maxCounted: 20_000}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
-	return s, nil
+	return s
 }
 
 // SaveReport saves the report in the database. It replaces the last report of this relay.

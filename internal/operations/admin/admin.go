@@ -28,9 +28,8 @@ type Outbox struct {
 }
 
 // New returns the Outbox of a schema. It does not use the database yet.
-func New(db sql.Database, schema string) (*Outbox, error) {
-	statements := sql.ForOperators(schema)
-	return &Outbox{db: db, sql: statements, schema: schema}, nil
+func New(db sql.Database, schema string) *Outbox {
+	return &Outbox{db: db, sql: sql.ForOperators(schema), schema: schema}
 }
 
 // databaseTime returns the current time of the database's clock, which also sets created_at and the other times of events.

@@ -137,11 +137,7 @@ func TestCursorOfAnotherList(t *testing.T) {
 func TestWithoutASchema(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	o, err := New(b.conn, "none")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = o.List(t.Context(), FilterParams{}, PageRequest{Limit: 1})
+	_, err := New(b.conn, "none").List(t.Context(), FilterParams{}, PageRequest{Limit: 1})
 	if _, ok := errors.AsType[*sql.SchemaError](err); !ok {
 		t.Error(err)
 	}

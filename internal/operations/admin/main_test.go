@@ -33,10 +33,7 @@ func newBench(tb testing.TB) *bench {
 		tb.Fatal(err)
 	}
 	b.exec(`set search_path = "o""ut'box"`)
-	var err error
-	if b.Outbox, err = New(b.conn, `o"ut'box`); err != nil {
-		tb.Fatal(err)
-	}
+	b.Outbox = New(b.conn, `o"ut'box`)
 	return b
 }
 

@@ -83,14 +83,10 @@ func (s *ServedOutbox) readCounts(ctx context.Context, timeout time.Duration) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	o, err := New(s.DB, s.Schema)
-	if err == nil {
-		err = CheckNotLocked(ctx, s.DB, s.Schema)
-	}
-	if err != nil {
+	if err := CheckNotLocked(ctx, s.DB, s.Schema); err != nil {
 		return nil, err
 	}
-	return o.readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
+	return New(s.DB, s.Schema).readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
 }
 
 // LockError means that a table of an outbox can't be used, because another transaction has locked it or waits to do so.

@@ -127,10 +127,7 @@ type countLimits struct {
 // ReadStatus reads the status of an outbox. The database role needs SELECT on the tables. If the schema contains no outbox, the error is a
 // *sql.SchemaError.
 func ReadStatus(ctx context.Context, db sql.Database, schema string) (*Status, error) {
-	o, err := New(db, schema)
-	if err != nil {
-		return nil, err
-	}
+	o := New(db, schema)
 	status, err := o.readStatus(ctx)
 	return status, o.explainPrivilege(ctx, err)
 }
@@ -176,10 +173,7 @@ func (o *Outbox) readCounts(ctx context.Context, limits countLimits) (*Status, e
 
 // ConnectedRelays returns the relays that are connected to the database. It finds them by the application_name of their sessions.
 func ConnectedRelays(ctx context.Context, db sql.Database, schema string) ([]ConnectedRelay, error) {
-	o, err := New(db, schema)
-	if err != nil {
-		return nil, err
-	}
+	o := New(db, schema)
 	relays, err := query(ctx, o, o.sql.Relays, nil, pgx.RowToStructByNameLax[ConnectedRelay])
 	if err != nil {
 		return nil, fmt.Errorf("looking for connected relays: %w", err)

@@ -116,10 +116,7 @@ func (b *bench) relay() *scanner.Scanner {
 		b.tb.Fatal(err)
 	}
 	b.tb.Cleanup(db.Close)
-	relay, err := scanner.New(db, scanner.Options{Schema: b.schema, Retention: time.Hour})
-	if err != nil {
-		b.tb.Fatal(err)
-	}
+	relay := scanner.New(db, scanner.Options{Schema: b.schema, Retention: time.Hour})
 	return relay
 }
 

@@ -44,15 +44,12 @@ type server struct {
 const maxBodySize = 1 << 20
 
 // New returns the handler for all paths below /api/.
-func New(opts Options) (http.Handler, error) {
+func New(opts Options) http.Handler {
 	s := &server{opts: opts}
 	if opts.Outboxes == nil {
-		var err error
-		if s.outbox, err = admin.New(opts.DB, opts.Schema); err != nil {
-			return nil, err
-		}
+		s.outbox = admin.New(opts.DB, opts.Schema)
 	}
-	return s.requireAccess(http.HandlerFunc(s.serve)), nil
+	return s.requireAccess(http.HandlerFunc(s.serve))
 }
 
 // routes returns the handler of the endpoints for s.outbox.

@@ -53,9 +53,7 @@ func newTestAPI(t *testing.T, change func(*api.Options)) *testAPI {
 	if change != nil {
 		change(&o)
 	}
-	if s.handler, err = api.New(o); err != nil {
-		t.Fatal(err)
-	}
+	s.handler = api.New(o)
 	return s
 }
 
@@ -136,7 +134,7 @@ func TestRead(t *testing.T) {
 	s.want(400, "GET", "/api/events?status=gone", "", "status must be PENDING, ")
 	s.want(400, "GET", "/api/events?outcome=typo", "", "outcome must be one of nacked, ")
 	s.want(400, "GET", "/api/events?since=soon", "", "since must be a time")
-	s.want(400, "GET", "/api/events?limit=10001", "", "limit must be 1 to 10000")
+	s.want(400, "GET", "/api/events?limit=1001", "", "limit must be 1 to 1000")
 	s.want(400, "GET", "/api/events?order=random", "", "order must be")
 	s.want(400, "GET", "/api/events?after=nonsense", "", "cursor")
 	s.want(404, "GET", "/api/nothing", "", "there is GET /api/status")

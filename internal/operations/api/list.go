@@ -38,6 +38,9 @@ func (s *server) listHeld(r *http.Request) (any, error) {
 	return s.outbox.ListHeld(r.Context(), readLimit(q))
 }
 
+// maxLimit is lower than the limit of the command list, because a response takes memory from the relay.
+const maxLimit = 1000
+
 // parseQuery returns the query parameters of the request. If a parameter is unknown, parseQuery returns an error. If it ignored
 // a misspelt filter, for example, the response would contain events that the client did not ask for.
 func parseQuery(r *http.Request, known ...string) (url.Values, error) {
@@ -47,6 +50,9 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 		if !slices.Contains(known, name) {
 			return nil, badRequest(fmt.Sprintf("there is no parameter %.50q; the parameters are %s", name, strings.Join(known, ", ")))
 		}
+	}
+	if readLimit(q) > maxLimit {
+		return nil, badRequest(fmt.Sprintf("limit must be 1 to %d", maxLimit))
 	}
 	return q, nil
 }

@@ -48,10 +48,7 @@ func (s *server) chooseOutbox(names []string) (*server, error) {
 	}
 	chosen := &server{opts: s.opts}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
-	var err error
-	if chosen.outbox, err = admin.New(o.DB, o.Schema); err != nil {
-		return nil, err
-	}
+	chosen.outbox = admin.New(o.DB, o.Schema)
 	chosen.outbox.Name = o.Name
 	return chosen, nil
 }

@@ -52,22 +52,14 @@ func (c *RunCommand) newOperatorHandler(
 		log.Warn("the API and the operations page are off: set --api-token (OUTBOX_API_TOKEN) to use them",
 			"http", c.HTTPAddr)
 	}
-	apiHandler, err := api.New(api.Options{
+	apiHandler := api.New(api.Options{
 		DB: db, Schema: c.Schema, OperatorToken: c.APIToken, ViewerToken: c.ViewerToken, Loopback: loopback,
 		Outboxes: outboxes, ReadTimeout: apiReadTimeout, Logger: log,
 	})
-	if err != nil {
-		closePools(pools)
-		return nil, nil, err
-	}
-	page, err := web.New(web.Options{
+	page := web.New(web.Options{
 		DB: db, Schema: c.Schema, OperatorToken: c.APIToken, ViewerToken: c.ViewerToken, Loopback: loopback,
 		Outboxes: outboxes, ReadTimeout: apiReadTimeout, FindConnectionProblems: mon.findOutages, Logger: log,
 	})
-	if err != nil {
-		closePools(pools)
-		return nil, nil, err
-	}
 	mux := http.NewServeMux()
 	mux.Handle("/api/", apiHandler)
 	mux.Handle("/ui/", page)

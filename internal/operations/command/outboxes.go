@@ -130,7 +130,7 @@ func (o *outbox) open(ctx context.Context, conn *pgx.Conn) (*admin.Outbox, error
 	if _, err := sql.ReadVersion(ctx, conn, o.schema); err != nil && !isMissingPrivilege(err) { // a producer may not read the version
 		return nil, err
 	}
-	return admin.New(conn, o.schema)
+	return admin.New(conn, o.schema), nil
 }
 
 const (

@@ -85,10 +85,7 @@ func (c *checker) checkEvents(ctx context.Context, _ string) error {
 
 // readAndJudge returns the status of an outbox, and the findings about its events and relays.
 func readAndJudge(ctx context.Context, db sql.Database, schema string) (*admin.Status, []setup.Finding, error) {
-	o, err := admin.New(db, schema)
-	if err != nil {
-		return nil, nil, err
-	}
+	o := admin.New(db, schema)
 	status, err := admin.ReadStatus(ctx, db, schema)
 	if err != nil {
 		return nil, nil, err

@@ -34,12 +34,9 @@ func BenchmarkMillion(b *testing.B) {
 	if err := p.db.QueryRow(b.Context(), "select id::text from outbox.events where status = 'DEAD' limit 1").Scan(&id); err != nil {
 		b.Fatal(err)
 	}
-	handler, err := web.New(web.Options{
+	handler := web.New(web.Options{
 		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
-	if err != nil {
-		b.Fatal(err)
-	}
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "events": "events", "dead": "events?status=DEAD&error=queue",
 		"aggregate-in-an-hour": "events?aggregate_id=7&since=1h",

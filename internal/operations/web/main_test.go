@@ -121,10 +121,7 @@ func (p *testPage) open(path string, change func(*web.Options)) *browser {
 	if change != nil {
 		change(&o)
 	}
-	handler, err := web.New(o)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	handler := web.New(o)
 	server := httptest.NewServer(http.StripPrefix(path, handler))
 	p.t.Cleanup(server.Close)
 	jar, _ := cookiejar.New(nil)

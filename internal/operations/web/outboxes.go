@@ -49,11 +49,7 @@ func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, "The outbox is not served: " + o.DatabaseProblem})
 		return
 	}
-	outbox, err := admin.New(o.DB, o.Schema)
-	if err != nil {
-		s.renderError(w, r, err)
-		return
-	}
+	outbox := admin.New(o.DB, o.Schema)
 	outbox.Name = o.Name
 	chosen := &server{opts: s.opts, name: o.Name, outbox: outbox, overviewReads: s.overviewReads}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)

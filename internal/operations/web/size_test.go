@@ -21,16 +21,10 @@ import (
 // newLocalHandler returns the page and the API of a relay without tokens.
 func (p *testPage) newLocalHandler() http.Handler {
 	p.t.Helper()
-	page, err := web.New(web.Options{
+	page := web.New(web.Options{
 		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	apiHandler, err := api.New(api.Options{DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout})
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	apiHandler := api.New(api.Options{DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout})
 	mux := http.NewServeMux()
 	mux.Handle("/ui/", page)
 	mux.Handle("/api/", apiHandler)

@@ -75,7 +75,7 @@ func parseTemplates(names ...string) map[string]*template.Template {
 }
 
 // New returns the handler for the path / and for all paths below /ui/.
-func New(opts Options) (http.Handler, error) {
+func New(opts Options) http.Handler {
 	s := &server{opts: opts, overviewReads: new(singleflight.Group)}
 	mux := http.NewServeMux()
 	redirectToPage := func(w http.ResponseWriter, _ *http.Request) {
@@ -92,15 +92,12 @@ func New(opts Options) (http.Handler, error) {
 		mux.Handle(outboxPrefix, s.requireRole(viewer, s.serveOutbox))
 		mux.HandleFunc("GET /ui/outboxes/{outbox}", func(w http.ResponseWriter, r *http.Request) { redirect(w, r, outboxURL(r.PathValue("outbox"))) })
 	} else {
-		var err error
-		if s.outbox, err = admin.New(opts.DB, opts.Schema); err != nil {
-			return nil, err
-		}
+		s.outbox = admin.New(opts.DB, opts.Schema)
 		s.handleViews(mux, "/ui/")
 	}
 	mux.Handle("GET /ui/static/", http.StripPrefix("/ui/", http.FileServerFS(staticFiles)))
 	mux.HandleFunc("/", s.renderNotFound)
-	return s.protect(mux), nil
+	return s.protect(mux)
 }
 
 // handleViews adds the views and forms of s.outbox to mux, below the path prefix.
