@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -86,7 +87,7 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 			return true
 		}
 		method, ok := call.Fun.(*ast.SelectorExpr)
-		if !ok {
+		if !ok || types.ExprString(method) == "http.Error" {
 			return true
 		}
 		at, ok := messageArgument[method.Sel.Name]

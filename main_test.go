@@ -66,7 +66,7 @@ func TestUsage(t *testing.T) {
 		{"enqueue --help", 0, "--aggregate-type=TYPE", ""},
 		{"version", 0, "outbox-relay ", ""},
 		{"version --output=json", 0, `"version":`, ""},
-		{"migrate --print --schema=shop", 0, `create table "shop".events`, ""},
+		{"migrate --print --schema=shop", 0, `create table shop.events`, ""},
 		{"migrate --grants --schema=shop --tenant=acme", 0, `grant usage on schema "shop" to outbox_writer_acme;`, ""},
 		{"migrate --grants --tenant=", 2, "", "must have 1 to 47"},
 		{"migrate --grants --tenant=a;b", 2, "", "must have 1 to 47"},
