@@ -193,7 +193,9 @@ func (s *Stack) RabbitmqctlPath() string { return filepath.Join(s.Dir, "rabbitmq
 // Rabbitmqctl runs a rabbitmqctl command on the broker, and returns its output. That takes about a second of CPU time. If the first
 // argument is --quiet, the output contains only the result.
 func (s *Stack) Rabbitmqctl(ctx context.Context, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, s.RabbitmqctlPath(), args...).CombinedOutput()
+	cmd := exec.CommandContext(ctx, s.RabbitmqctlPath(), args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that Ctrl-C in a terminal does not end it
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("rabbitmqctl %s: %w\n%s", strings.Join(args, " "), err, out)
 	}

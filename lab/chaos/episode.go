@@ -43,32 +43,29 @@ func (ep *episode) name() string {
 	return ep.kinds[0]
 }
 
-// injectFaults runs one episode after another, until duration is over. It returns an error if the system does not recover, or if the test
-// can't continue.
-func (w *harness) injectFaults(ctx context.Context, seed uint64, duration time.Duration) error {
-	until := time.Now().Add(duration)
-	random := rand.New(rand.NewPCG(seed, 0))
+// injectFaults runs one episode after another, until the duration is over or interrupted is done. It always finishes a fault, so that the
+// servers work again. It returns an error if the system does not recover, or if the test can't continue.
+func (w *harness) injectFaults(ctx, interrupted context.Context) error {
+	until := time.Now().Add(w.o.duration)
+	random := rand.New(rand.NewPCG(w.o.seed, 0))
 	remaining := &faultDeck{random: random, options: w.o}
-	for n := uint64(1); time.Now().Before(until); n++ {
+	for n := uint64(1); time.Now().Before(until) && interrupted.Err() == nil; n++ {
 		together := remaining.next()
 		skipRecovery, pause := random.IntN(4) == 0, randomBetween(random, 500*time.Millisecond, 3*time.Second)
-		e, err := w.inject(ctx, together, seed, n)
+		e, err := w.inject(ctx, together, n)
+		if err == nil && (!skipRecovery || len(together) > 1) {
+			if e.recovery, err = w.waitForRecovery(interrupted, e.to); err == nil {
+				w.logf("recovered %s after the end of: %s", e.recovery.Round(10*time.Millisecond), e.name())
+				w.ledger.setQuietPeriod(int(n))
+			} else if interrupted.Err() != nil {
+				e.recovery, err = -1, nil
+			}
+		}
+		w.episodes = append(w.episodes, e)
 		if err != nil {
 			return err
 		}
-		if skipRecovery && len(together) == 1 {
-			e.recovery = -1
-		} else if e.recovery, err = w.waitForRecovery(ctx, e.to); err != nil {
-			w.record(e)
-			return err
-		} else {
-			w.logf("recovered %s after the end of: %s", e.recovery.Round(10*time.Millisecond), e.name())
-			w.ledger.setQuietPeriod(int(n))
-		}
-		w.record(e)
-		if !sleep(ctx, pause) {
-			return ctx.Err()
-		}
+		sleep(interrupted, pause)
 		w.ledger.setQuietPeriod(0)
 	}
 	return nil
@@ -114,14 +111,14 @@ func (o *options) faults() []fault {
 }
 
 // inject runs one or two faults, and waits until they are over.
-func (w *harness) inject(ctx context.Context, together []fault, seed, n uint64) (episode, error) {
-	e := episode{from: time.Now()}
+func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episode, error) {
+	e := episode{from: time.Now(), recovery: -1}
 	errs := make([]error, len(together))
 	var over sync.WaitGroup
 	for i, f := range together {
 		e.kinds, e.cost = append(e.kinds, f.kind), e.cost.plus(f.cost)
 		over.Go(func() {
-			r := rand.New(rand.NewPCG(seed, 1000+2*n+uint64(i)))
+			r := rand.New(rand.NewPCG(w.o.seed, 1000+2*n+uint64(i)))
 			if i > 0 {
 				sleep(ctx, randomUpTo(r, 2*time.Second))
 			}

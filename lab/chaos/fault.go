@@ -92,20 +92,50 @@ func randomBetween(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + randomUpTo(r, most-least)
 }
 
+// restart kills or stops a server, and starts it again after a random time of at most longest. A starved server may not stop or start in
+// time. That is no fault of the relay, so restart then kills it, and tries again.
+func (f *faultEnv) restart(ctx context.Context, r *rand.Rand, server *stack.Server, kill bool, longest time.Duration) (err error) {
+	away := randomUpTo(r, longest)
+	f.logf("process %d ends (kill -9: %t), %s away", server.PID(), kill, away)
+	if !kill {
+		if err := server.Stop(ctx); err != nil {
+			f.logf("it is killed instead: %v", err)
+		}
+	}
+	if err := server.Kill(); err != nil {
+		return err
+	}
+	sleep(ctx, away)
+	for range 3 {
+		if err = server.Start(ctx); err == nil || ctx.Err() != nil {
+			break
+		}
+		f.logf("it has not started: %v", err)
+	}
+	return err
+}
+
 func restartBroker(kill bool) func(context.Context, *faultEnv, *rand.Rand) error {
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-		away := randomUpTo(r, 8*time.Second)
-		f.logf("broker ends (kill -9: %t), %s away", kill, away)
-		err := f.servers.RabbitMQ.Kill
-		if !kill {
-			err = func() error { return f.servers.RabbitMQ.Stop(ctx) }
-		}
-		if err := err(); err != nil {
+		return f.restart(ctx, r, f.servers.RabbitMQ, kill, 8*time.Second)
+	}
+}
+
+func killNode(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+	node := pick(r, f.servers.Nodes)
+	f.logf("node %s", node.Name)
+	return f.restart(ctx, r, node.Server, true, 15*time.Second)
+}
+
+// upgradeNodes restarts all RabbitMQ nodes one after another, as in a rolling upgrade.
+func upgradeNodes(ctx context.Context, f *faultEnv, r *rand.Rand) error {
+	for _, node := range f.servers.Nodes {
+		f.logf("node %s", node.Name)
+		if err := f.restart(ctx, r, node.Server, false, 3*time.Second); err != nil {
 			return err
 		}
-		sleep(ctx, away)
-		return f.servers.RabbitMQ.Start(ctx)
 	}
+	return nil
 }
 
 func freezeBroker(ctx context.Context, f *faultEnv, r *rand.Rand) error {
@@ -141,17 +171,7 @@ func closeConnections(ctx context.Context, f *faultEnv, _ *rand.Rand) error {
 
 func restartDatabase(kill bool) func(context.Context, *faultEnv, *rand.Rand) error {
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
-		away := randomUpTo(r, 2*lease)
-		f.logf("database ends (kill -9: %t), %s away", kill, away)
-		end := f.postgres().Kill
-		if !kill {
-			end = func() error { return f.postgres().Stop(ctx) }
-		}
-		if err := end(); err != nil {
-			return err
-		}
-		sleep(ctx, away)
-		return f.postgres().Start(ctx)
+		return f.restart(ctx, r, f.postgres(), kill, 2*lease)
 	}
 }
 

@@ -7,8 +7,10 @@
 // the checks.
 //
 // The seed determines the faults with their targets and durations, and what the writers write. It does not determine what a process is
-// doing when a fault begins, so two runs with the same seed are not identical. The exit code is 0 if all checks succeeded, 1 if not or if
-// the test itself failed (then the logs are kept), and 130 if it was interrupted.
+// doing when a fault begins, so two runs with the same seed are not identical.
+//
+// Ctrl-C or SIGTERM ends the faults early, and the checks and the report follow as usual. Ctrl-\ ends the program without them. The exit code
+// is 1 if a check or the test itself failed (then the logs are kept), otherwise 130 if it was interrupted, otherwise 0.
 package main
 
 import (
@@ -40,15 +42,20 @@ func start() int {
 		return 2
 	}
 	o.quorum = o.quorum || o.cluster
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGQUIT)
 	defer stop()
-	switch err := run(ctx, o); {
-	case ctx.Err() != nil:
-		fmt.Fprintln(os.Stderr, "chaos: interrupted")
-		return 130
-	case err != nil:
+	// A second signal must not abort the checks, because make and timeout pass on a signal that this process has already got.
+	interrupted, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	defer stop()
+	defer context.AfterFunc(interrupted, func() {
+		fmt.Fprintln(os.Stderr, `chaos: interrupted; the present fault ends, and then the events are checked (Ctrl-\ skips that)`)
+	})()
+	if err := run(ctx, interrupted, o); err != nil && ctx.Err() == nil {
 		fmt.Fprintln(os.Stderr, "chaos:", err)
 		return 1
+	}
+	if interrupted.Err() != nil {
+		return 130
 	}
 	return 0
 }

@@ -12,14 +12,15 @@ import (
 // maxFindingsPrinted is the maximum number of findings in the report. The timeline contains all.
 const maxFindingsPrinted = 30
 
-func (w *harness) report(s totals) {
+func (w *harness) report(s totals, faultsTook time.Duration) {
 	out := tabwriter.NewWriter(w.o.out, 0, 0, 2, ' ', 0)
 	defer func() { _ = out.Flush() }()
 	kind := "classic"
 	if w.o.quorum {
 		kind = "quorum"
 	}
-	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays, outboxes: %d\n\n", w.o.seed, w.o.duration, kind, w.o.relays, w.o.outboxes)
+	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays, outboxes: %d\n\n",
+		w.o.seed, faultsTook.Round(time.Second), kind, w.o.relays, w.o.outboxes)
 	fmt.Fprintln(out, "fault\ttimes\trecovered after, median\tlongest")
 	for _, row := range w.byKind() {
 		fmt.Fprintf(out, "%s\t%d\t%s\t%s\n", row.kind, row.times, row.at(50), row.at(100))

@@ -47,14 +47,15 @@ type harness struct {
 	began      time.Time
 	timeline   io.Writer
 	baseline   float64 // highest number of goroutines of a relay at the beginning
+	episodes   []episode
 
 	mu       sync.Mutex
-	episodes []episode
 	findings []string // failed checks
 }
 
-// run runs the whole test. It returns an error if a check failed, or if the test itself failed.
-func run(ctx context.Context, o options) (err error) {
+// run runs the whole test. It returns an error if a check failed, or if the test itself failed. When interrupted is done, which must
+// be derived from ctx, no more faults begin.
+func run(ctx, interrupted context.Context, o options) (err error) {
 	dir, err := os.MkdirTemp("", "outbox-chaos-")
 	if err != nil {
 		return fmt.Errorf("creating a folder for logs: %w", err)
@@ -107,11 +108,11 @@ func run(ctx context.Context, o options) (err error) {
 			return err
 		}
 	}
-	return w.runScenario(ctx, program)
+	return w.runScenario(ctx, interrupted, program)
 }
 
 // runScenario starts relays, consumers and writers, injects the faults, and then checks and prints the results.
-func (w *harness) runScenario(ctx context.Context, program string) (err error) {
+func (w *harness) runScenario(ctx, interrupted context.Context, program string) (err error) {
 	if err := w.createOutboxes(ctx, program); err != nil {
 		return err
 	}
@@ -154,7 +155,9 @@ func (w *harness) runScenario(ctx context.Context, program string) (err error) {
 		}
 		working.Go(func() { failed[i] = wr.run(writerCtx) })
 	}
-	faultErr := w.injectFaults(ctx, w.o.seed, w.o.duration)
+	faultsBegan := time.Now()
+	faultErr := w.injectFaults(ctx, interrupted)
+	faultsTook := time.Since(faultsBegan)
 	w.logf("faults are over")
 	stopWriters()
 	working.Wait()
@@ -168,7 +171,7 @@ func (w *harness) runScenario(ctx context.Context, program string) (err error) {
 	if err != nil {
 		return errors.Join(faultErr, err)
 	}
-	w.report(totals)
+	w.report(totals, faultsTook)
 	if len(w.findings) > 0 {
 		return fmt.Errorf("%d checks failed", len(w.findings))
 	}
@@ -219,12 +222,6 @@ func (w *harness) addFinding(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.findings = append(w.findings, fmt.Sprintf(format, args...))
-}
-
-func (w *harness) record(e episode) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.episodes = append(w.episodes, e)
 }
 
 func (w *harness) reportUnexpectedExit(r *relay) {
