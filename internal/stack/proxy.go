@@ -23,7 +23,7 @@ type Proxy struct {
 	mu       sync.Mutex
 	changed  sync.Cond    // signals that a connection was closed or is no longer stalled
 	listener net.Listener // nil after Cut
-	stalled  bool         // whether new connections are stalled, which means that nothing is forwarded on them
+	stalled  Direction    // in which nothing is forwarded on new connections
 	conns    map[*proxyConn]struct{}
 	accepted int // number of connections that were accepted so far
 }
@@ -31,11 +31,21 @@ type Proxy struct {
 // proxyConn is a connection from a client, and the one to the server that belongs to it. The proxy's mutex guards all fields except client.
 type proxyConn struct {
 	client  net.Conn
-	server  net.Conn // nil until the proxy has connected to the server
-	listens bool     // whether the client has sent LISTEN to PostgreSQL
-	stalled bool     // whether the proxy forwards nothing on this connection now
+	server  net.Conn  // nil until the proxy has connected to the server
+	listens bool      // whether the client has sent LISTEN to PostgreSQL
+	stalled Direction // in which nothing is forwarded now
 	closed  bool
 }
+
+// Direction is a set of the directions in which data flows.
+type Direction int
+
+// The directions.
+const (
+	ToServer Direction = 1 << iota
+	ToClient
+	bothWays = ToServer | ToClient
+)
 
 // NewProxy starts a proxy for the server of a URL, on a free loopback port.
 func NewProxy(serverURL string) (*Proxy, error) {
@@ -79,31 +89,36 @@ func (p *Proxy) Cut() {
 
 // Stall makes the proxy stop forwarding, as if the network dropped all packets. The proxy keeps all connections open, even if one side
 // closes, and accepts new ones. Data that was read before Stall returns may still be forwarded. Other data is forwarded after Resume.
-func (p *Proxy) Stall() {
+func (p *Proxy) Stall() { p.StallOneWay(bothWays) }
+
+// StallOneWay is like Stall, but only for the data that flows in the direction d.
+func (p *Proxy) StallOneWay(d Direction) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stalled = true
-	p.stallOpen(false)
+	p.stalled = d
+	p.stallOpen(d, false)
 }
 
 // StallOpen stalls the connections that are open now, but not new ones, like a firewall that has lost its state.
 func (p *Proxy) StallOpen() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stallOpen(false)
+	p.stallOpen(bothWays, false)
 }
 
 // StallListeners stalls the open connections to PostgreSQL on which a client listens for notifications.
 func (p *Proxy) StallListeners() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stallOpen(true)
+	p.stallOpen(bothWays, true)
 }
 
 // stallOpen stalls the open connections, or only those that listen for notifications. The caller has locked p.mu.
-func (p *Proxy) stallOpen(listenersOnly bool) {
+func (p *Proxy) stallOpen(d Direction, listenersOnly bool) {
 	for c := range p.conns {
-		c.stalled = c.stalled || c.listens || !listenersOnly
+		if c.listens || !listenersOnly {
+			c.stalled |= d
+		}
 	}
 }
 
@@ -111,9 +126,9 @@ func (p *Proxy) stallOpen(listenersOnly bool) {
 func (p *Proxy) Resume() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stalled = false
+	p.stalled = 0
 	for c := range p.conns {
-		c.stalled = false
+		c.stalled = 0
 	}
 	p.changed.Broadcast()
 	if p.listener != nil {
@@ -171,7 +186,7 @@ func (p *Proxy) accept(listener net.Listener) {
 // connect connects to the server, and forwards data in both directions until one side closes the connection.
 func (p *Proxy) connect(c *proxyConn) {
 	defer p.lockAndClose(c)
-	if !p.awaitResume(c, nil) {
+	if !p.awaitResume(c, ToServer, nil) {
 		return
 	}
 	server, err := net.Dial("tcp", p.server)
@@ -184,17 +199,17 @@ func (p *Proxy) connect(c *proxyConn) {
 		_ = server.Close()
 	}
 	p.mu.Unlock()
-	p.goroutines.Go(func() { p.forward(c, c.client, server) })
-	p.forward(c, server, c.client)
+	p.goroutines.Go(func() { p.forward(c, ToClient, c.client, server) })
+	p.forward(c, ToServer, server, c.client)
 }
 
 // forward copies data from one side to the other, until one of them closes the connection.
-func (p *Proxy) forward(c *proxyConn, to, from net.Conn) {
+func (p *Proxy) forward(c *proxyConn, d Direction, to, from net.Conn) {
 	defer p.lockAndClose(c)
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		if !p.awaitResume(c, buffer[:n]) || err != nil && n == 0 {
+		if !p.awaitResume(c, d, buffer[:n]) || err != nil && n == 0 {
 			return
 		}
 		if _, err := to.Write(buffer[:n]); err != nil {
@@ -205,12 +220,12 @@ func (p *Proxy) forward(c *proxyConn, to, from net.Conn) {
 
 // awaitResume waits while the connection is stalled. It returns false if the connection was closed. The parameter data will be forwarded
 // next; awaitResume looks for a LISTEN in it.
-func (p *Proxy) awaitResume(c *proxyConn, data []byte) bool {
+func (p *Proxy) awaitResume(c *proxyConn, d Direction, data []byte) bool {
 	listens := bytes.Contains(data, []byte(`listen "`))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.listens = c.listens || listens
-	for c.stalled && !c.closed {
+	for c.stalled&d != 0 && !c.closed {
 		p.changed.Wait()
 	}
 	return !c.closed
