@@ -22,7 +22,7 @@ demo-keep: demo-setup ## the same, and keep the servers for playing until Ctrl-C
 	scripts/servers -- bin/demo -keep
 
 demo-crash: demo-setup ## kill processes, and compare what is left with an outbox and without one
-	scripts/servers -- bin/demo -crash
+	scripts/servers --always -- bin/demo -crash
 
 # With -trimpath, as in build, the packages that both programs use are compiled once.
 demo-setup: build

@@ -12,11 +12,13 @@ require (
 	github.com/outbox-relay/outbox-relay v0.0.0
 	github.com/outbox-relay/outbox-relay/inbox v0.1.0
 	github.com/outbox-relay/outbox-relay/outbox v0.1.0
+	github.com/prometheus/procfs v0.22.0
 	github.com/rabbitmq/amqp091-go v1.16.0
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
 	go.uber.org/goleak v1.3.0
 	golang.org/x/sync v0.25.0
+	golang.org/x/text v0.43.0
 )
 
 require (
@@ -43,7 +45,7 @@ require (
 	github.com/tidwall/sjson v1.2.5 // indirect
 	go.opentelemetry.io/otel v1.47.0 // indirect
 	go.opentelemetry.io/otel/trace v1.47.0 // indirect
-	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
 )
 
 replace github.com/outbox-relay/outbox-relay => ../

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
-	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 const (
@@ -142,7 +142,7 @@ func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, len
 		err = f.await(ctx, int(app.numbers.Load()))
 	}
 	if err == nil {
-		err = in.addMissedNotifications(ctx, address)
+		err = in.addMissedNotifications(address)
 	}
 	if err = errors.Join(err, f.end()); err != nil {
 		return nil, nil, err
@@ -155,9 +155,9 @@ func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, len
 }
 
 // addMissedNotifications adds the events to in.missed that a relay has found only with its scan.
-func (in *installation) addMissedNotifications(ctx context.Context, address string) error {
+func (in *installation) addMissedNotifications(address string) error {
 	time.Sleep(2 * time.Second) // the relay counts them after a second
-	response, err := (&child.Relay{URL: "http://" + address}).Get(ctx, "/metrics")
+	response, err := http.Get("http://" + address + "/metrics")
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,11 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"strconv"
 	"sync"
 
@@ -18,6 +19,8 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/inbox"
 	"github.com/outbox-relay/outbox-relay/internal/stack"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // consumer is an inbox.Consumer whose effect has no unique key, so that the test can find effects that were applied twice. It connects to
@@ -31,62 +34,45 @@ type consumer struct {
 	random *rand.Rand
 }
 
-// declareQueues declares the exchange in the same way as the relay, and the queues for events and dead letters with their bindings.
+// declareQueues declares the queues for events and dead letters, with their exchanges.
 func (o *outbox) declareQueues() error {
-	conn, err := amqp.Dial(o.amqpURL)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	channel, err := conn.Channel()
-	if err != nil {
-		return err
-	}
-	if err := channel.ExchangeDeclare(exchange, "topic", true, false, false, false, nil); err != nil {
-		return err
-	}
-	for _, q := range []struct {
-		name, binding string
-		ordered       bool
-	}{{queue, "chaos.*", false}, {orderedQueue, "ordered.*", true}} {
+	arguments := func(ordered bool) amqp.Table {
 		// A queue that has more messages than a new limit allows drops them, unless it already rejects what is too much.
-		arguments := amqp.Table{"x-single-active-consumer": q.ordered, "x-overflow": "reject-publish"}
+		table := amqp.Table{"x-single-active-consumer": ordered, "x-overflow": "reject-publish"}
 		if o.quorum {
-			arguments["x-queue-type"] = "quorum"
+			table["x-queue-type"] = "quorum"
 		}
-		if _, err := channel.QueueDeclare(o.qualify(q.name), true, false, false, false, arguments); err != nil {
-			return err
-		}
-		if err := channel.QueueBind(o.qualify(q.name), o.qualify(q.binding), exchange, false, nil); err != nil {
-			return err
-		}
+		return table
 	}
-	if err := channel.ExchangeDeclare(deadLetters, "fanout", true, false, false, false, nil); err != nil {
-		return err
-	}
-	if _, err := channel.QueueDeclare(deadLetters, true, false, false, false, nil); err != nil {
-		return err
-	}
-	return channel.QueueBind(deadLetters, "", deadLetters, false, nil)
+	return kit.WithChannel(o.amqpURL, func(ch *amqp.Channel) error {
+		return errors.Join(kit.DeclareQueue(ch, exchange, o.qualify(queue), o.qualify("chaos.*"), arguments(false)),
+			kit.DeclareQueue(ch, exchange, o.qualify(orderedQueue), o.qualify("ordered.*"), arguments(true)),
+			kit.DeclareQueue(ch, deadLetters, deadLetters, "#", nil))
+	})
 }
 
-// countDeadLetters returns the number of messages in the dead-letter queue.
-func (o *outbox) countDeadLetters() (int, error) {
-	conn, err := amqp.Dial(o.amqpURL)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = conn.Close() }()
-	channel, err := conn.Channel()
-	if err != nil {
-		return 0, err
-	}
-	q, err := channel.QueueDeclarePassive(deadLetters, true, false, false, false, nil)
-	return q.Messages, err
+// checkDeadLetters returns an error unless the dead-letter queue is empty.
+func (o *outbox) checkDeadLetters() error {
+	return kit.WithChannel(o.amqpURL, func(ch *amqp.Channel) error {
+		q, err := ch.QueueDeclarePassive(deadLetters, true, false, false, false, nil)
+		if q.Messages > 0 {
+			return fmt.Errorf("there are %d", q.Messages)
+		}
+		return err
+	})
 }
 
 // run consumes from both queues until ctx is done.
-func (c *consumer) run(ctx context.Context, log io.Writer) error {
+func (c *consumer) run(ctx context.Context, amqpURLs []string, logfile string) error {
+	log, err := os.Create(logfile)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+	if c.link, err = newProxies(amqpURLs...); err != nil {
+		return err
+	}
+	defer c.link.Close()
 	pool, err := pgxpool.New(ctx, c.outbox.databaseURL)
 	if err != nil {
 		return err
@@ -116,7 +102,7 @@ func (c *consumer) handle(ctx context.Context, tx pgx.Tx, m *inbox.Message) erro
 		err = fmt.Errorf("number %d was never given out", d.number)
 	}
 	if err != nil {
-		c.ledger.addUnexpected(fmt.Sprintf("message %q, %q: %v", m.MessageId, m.Body[:min(len(m.Body), 100)], err))
+		c.ledger.addFinding("INVENTED: message %q, %.100q: %v", m.MessageId, m.Body, err)
 		return fmt.Errorf("%w: %w", inbox.ErrPoison, err)
 	}
 	if m.OrderingKey != "" {
@@ -142,7 +128,7 @@ func (c *consumer) observe(m *inbox.Message, outcome inbox.Outcome) {
 	if dies {
 		c.link.ForEach((*stack.Proxy).Cut)
 		if err := c.link.Resume(); err != nil {
-			c.ledger.addUnexpected("a consumer's proxy does not come back: " + err.Error())
+			c.ledger.addFinding("a consumer's proxy does not come back: %v", err)
 		}
 	}
 }

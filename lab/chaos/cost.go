@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -61,7 +59,6 @@ func (w *harness) checkRepeats(s *totals) {
 			}
 		}
 		if left > 0 {
-			s.repeatsWithoutCause += left
 			w.addFinding("REPEATED: number %d, and no fault or takeover explains it; %s", n, e.describe())
 		}
 	}
@@ -69,18 +66,14 @@ func (w *harness) checkRepeats(s *totals) {
 
 // readTakeovers returns the moments at which a relay has replaced an owner, according to the logs. On a busy machine that needs no fault.
 func (w *harness) readTakeovers() (takeovers []episode) {
-	logs, _ := filepath.Glob(filepath.Join(w.dir, "relay-*.log"))
-	for _, log := range logs {
-		text, _ := os.ReadFile(log) // checkLogs reports an error
-		for line := range bytes.Lines(text) {
-			var record struct {
-				Time          time.Time
-				Outbox        string
-				PreviousOwner string `json:"previous_owner"`
-			}
-			if bytes.Contains(line, []byte("this relay owns the outbox")) && json.Unmarshal(line, &record) == nil && record.PreviousOwner != "none" {
-				takeovers = append(takeovers, episode{cost: oneWindow, outbox: record.Outbox, from: record.Time.Add(-lease), to: record.Time})
-			}
+	for _, line := range w.logLines() {
+		var record struct {
+			Time          time.Time
+			Outbox        string
+			PreviousOwner string `json:"previous_owner"`
+		}
+		if strings.Contains(line, "this relay owns the outbox") && json.Unmarshal([]byte(line), &record) == nil && record.PreviousOwner != "none" {
+			takeovers = append(takeovers, episode{cost: oneWindow, outbox: record.Outbox, from: record.Time.Add(-lease), to: record.Time})
 		}
 	}
 	return takeovers

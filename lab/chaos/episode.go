@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -36,12 +39,7 @@ type episode struct {
 	recovery time.Duration // time from to until the system had recovered; negative if the test did not wait
 }
 
-func (ep *episode) name() string {
-	if len(ep.kinds) == 2 {
-		return ep.kinds[0] + " + " + ep.kinds[1]
-	}
-	return ep.kinds[0]
-}
+func (ep *episode) name() string { return strings.Join(ep.kinds, " + ") }
 
 // injectFaults runs one episode after another, until the duration is over or interrupted is done. It always finishes a fault, so that the
 // servers work again. It returns an error if the system does not recover, or if the test can't continue.
@@ -56,7 +54,6 @@ func (w *harness) injectFaults(ctx, interrupted context.Context) error {
 		if err == nil && (!skipRecovery || len(together) > 1) {
 			if e.recovery, err = w.waitForRecovery(interrupted, e.to); err == nil {
 				w.logf("recovered %s after the end of: %s", e.recovery.Round(10*time.Millisecond), e.name())
-				w.ledger.setQuietPeriod(int(n))
 			} else if interrupted.Err() != nil {
 				e.recovery, err = -1, nil
 			}
@@ -65,8 +62,7 @@ func (w *harness) injectFaults(ctx, interrupted context.Context) error {
 		if err != nil {
 			return err
 		}
-		sleep(interrupted, pause)
-		w.ledger.setQuietPeriod(0)
+		_ = kit.Sleep(interrupted, pause)
 	}
 	return nil
 }
@@ -120,29 +116,27 @@ func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episo
 		over.Go(func() {
 			r := rand.New(rand.NewPCG(w.o.seed, 1000+2*n+uint64(i)))
 			if i > 0 {
-				sleep(ctx, randomUpTo(r, 2*time.Second))
+				_ = kit.Sleep(ctx, randomUpTo(r, 2*time.Second))
 			}
-			f.injectInto(ctx, w, r, &errs[i])
+			errs[i] = f.injectInto(ctx, w, r)
 		})
 	}
 	over.Wait()
 	e.to = time.Now()
-	for i, err := range errs {
-		if err != nil {
-			return e, fmt.Errorf("%s: %w", together[i].kind, err)
-		}
-	}
-	return e, nil
+	return e, errors.Join(errs...)
 }
 
-func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, err *error) {
+func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand) error {
 	o, name := pick(r, w.outboxes), f.kind
 	if f.target == database || f.target == databaseLinks || f.target == pauses {
 		name += fmt.Sprintf(" (%s, server %d)", o.name, o.server+1)
 	}
 	logf := func(format string, args ...any) { w.logf(name+": "+format, args...) }
-	*err = f.inject(ctx, &faultEnv{harness: w, outbox: o, logf: logf}, r)
-	logf("over")
+	defer logf("over")
+	if err := f.inject(ctx, &faultEnv{harness: w, outbox: o, logf: logf}, r); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
 }
 
 // waitForRecovery waits until the system has recovered. It returns the time from since, the end of the faults, until the beginning of the
@@ -169,8 +163,8 @@ func (w *harness) waitForRecovery(ctx context.Context, since time.Time) (time.Du
 					number, age.Round(time.Millisecond), passed.Round(time.Second), published)
 			}
 		}
-		if !sleep(ctx, 20*time.Millisecond) {
-			return 0, ctx.Err()
+		if err := kit.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return 0, err
 		}
 	}
 }
@@ -181,7 +175,7 @@ func (w *harness) published(ctx context.Context, number int) (published bool, er
 	if o == nil {
 		return true, nil
 	}
-	err = o.withConn(ctx, func(conn *pgx.Conn) error {
+	err = kit.WithConn(ctx, o.databaseURL, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `select not exists (select from events
 			where aggregate_id = $1::bigint::text and status <> 'PUBLISHED')`, number).Scan(&published)
 	})

@@ -1,11 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -37,40 +34,17 @@ func (w *harness) logEvidence(ctx context.Context, conn *pgx.Conn, number int, e
 			w.logf("  fault from %s to %s: %s", ep.from.Format("15:04:05.000"), ep.to.Format("15:04:05.000"), ep.name())
 		}
 	}
-	var row, id string
-	var claim *string
-	err := conn.QueryRow(ctx, `select (to_jsonb(e) - 'payload')::text, id::text, claim_id::text from events e
+	var row, id, claim string
+	err := conn.QueryRow(ctx, `select (to_jsonb(e) - 'payload')::text, id::text, coalesce(claim_id, id)::text from events e
 		where aggregate_id = $1::bigint::text`, number).Scan(&row, &id, &claim)
 	if err != nil {
 		w.logf("  in the outbox: %v", err)
 		return
 	}
 	w.logf("  in the outbox: %s", row)
-	wanted := []string{id}
-	if claim != nil {
-		wanted = append(wanted, *claim)
-	}
-	logs, _ := filepath.Glob(filepath.Join(w.dir, "relay-*.log"))
-	for _, log := range logs {
-		w.logMatchingLines(log, wanted)
-	}
-}
-
-// logMatchingLines copies the lines of a log that contain one of the texts to the timeline.
-func (w *harness) logMatchingLines(log string, texts []string) {
-	file, err := os.Open(log)
-	if err != nil {
-		return
-	}
-	defer func() { _ = file.Close() }()
-	lines := bufio.NewScanner(file)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		for _, text := range texts {
-			if strings.Contains(lines.Text(), text) {
-				w.logf("  %s: %s", filepath.Base(log), lines.Text())
-				break
-			}
+	for name, line := range w.logLines() {
+		if strings.Contains(line, id) || strings.Contains(line, claim) {
+			w.logf("  %s: %s", name, line)
 		}
 	}
 }

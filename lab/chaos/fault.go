@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/outbox-relay/outbox-relay/internal/stack"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // fault is a kind of fault. Its random details are chosen before it begins.
@@ -105,7 +105,7 @@ func (f *faultEnv) restart(ctx context.Context, r *rand.Rand, server *stack.Serv
 	if err := server.Kill(); err != nil {
 		return err
 	}
-	sleep(ctx, away)
+	_ = kit.Sleep(ctx, away)
 	for range 3 {
 		if err = server.Start(ctx); err == nil || ctx.Err() != nil {
 			break
@@ -138,14 +138,24 @@ func upgradeNodes(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	return nil
 }
 
+// freezable is a server or a relay.
+type freezable interface {
+	Freeze() error
+	Thaw() error
+}
+
+func freeze(ctx context.Context, process freezable, length time.Duration) error {
+	if err := process.Freeze(); err != nil {
+		return err
+	}
+	_ = kit.Sleep(ctx, length)
+	return process.Thaw()
+}
+
 func freezeBroker(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	frozen := randomBetween(r, 500*time.Millisecond, 12*time.Second)
 	f.logf("broker frozen for %s", frozen)
-	if err := f.servers.RabbitMQ.Freeze(); err != nil {
-		return err
-	}
-	sleep(ctx, frozen)
-	return f.servers.RabbitMQ.Thaw()
+	return freeze(ctx, f.servers.RabbitMQ, frozen)
 }
 
 func raiseMemoryAlarm(ctx context.Context, f *faultEnv, r *rand.Rand) error {
@@ -154,18 +164,16 @@ func raiseMemoryAlarm(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	if err := f.servers.SetMemoryAlarm(ctx, true); err != nil {
 		return err
 	}
-	sleep(ctx, lasting)
+	_ = kit.Sleep(ctx, lasting)
 	return f.servers.SetMemoryAlarm(ctx, false)
 }
 
-// closeConnections ignores errors, because another fault may have stopped RabbitMQ.
 func closeConnections(ctx context.Context, f *faultEnv, _ *rand.Rand) error {
 	f.logf("broker connections closed by an operator")
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	if _, err := f.servers.Rabbitmqctl(ctx, "close_all_connections", "--global", "chaos"); err != nil {
-		f.logf("they were not: %.100q", err.Error())
-	}
+	_, err := f.servers.Rabbitmqctl(ctx, "close_all_connections", "--global", "chaos")
+	f.attempt(err)
 	return nil
 }
 
@@ -178,54 +186,31 @@ func restartDatabase(kill bool) func(context.Context, *faultEnv, *rand.Rand) err
 func freezeDatabase(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	frozen := randomBetween(r, 500*time.Millisecond, 2*lease)
 	f.logf("database frozen for %s", frozen)
-	if err := f.postgres().Freeze(); err != nil {
-		return err
-	}
-	sleep(ctx, frozen)
-	return f.postgres().Thaw()
+	return freeze(ctx, f.postgres(), frozen)
 }
 
 func lockTable(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	held := randomBetween(r, 500*time.Millisecond, 2*lease)
-	return f.onDatabase(ctx, func(conn *pgx.Conn) error {
-		tx, err := conn.Begin(ctx)
-		if err == nil {
-			_, err = tx.Exec(ctx, "lock table events in access exclusive mode")
-		}
-		if err != nil {
-			return err
-		}
-		f.logf("table locked for %s", held)
-		sleep(ctx, held)
-		return tx.Rollback(ctx)
-	})
+	f.logf("table locked for %s", held)
+	lock := fmt.Sprintf("lock table events in access exclusive mode; select pg_sleep(%f)", held.Seconds())
+	f.attempt(kit.Exec(ctx, f.outbox.databaseURL, "begin", lock, "rollback"))
+	return nil
 }
 
 // terminateBackends terminates a random part of the relays' sessions, or of all sessions.
 func terminateBackends(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	who, share := pick(r, []string{"outbox-relay", ""}), pick(r, []float64{0.3, 1})
 	f.logf("backends of %q terminated, each with a chance of %g", who, share)
-	return f.onDatabase(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, `select pg_terminate_backend(pid) from pg_stat_activity
-			where pid <> pg_backend_pid() and backend_type = 'client backend'
-			and starts_with(application_name, $1) and random() < $2`, who, share)
-		return err
-	})
+	f.attempt(kit.Exec(ctx, f.outbox.databaseURL, fmt.Sprintf(`select pg_terminate_backend(pid) from pg_stat_activity
+		where pid <> pg_backend_pid() and backend_type = 'client backend' and starts_with(application_name, '%s') and random() < %g`, who, share)))
+	return nil
 }
 
-// onDatabase calls do with a connection to the database. It only logs errors, because another fault may have stopped the database.
-func (f *faultEnv) onDatabase(ctx context.Context, do func(*pgx.Conn) error) error {
-	connecting, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	conn, err := pgx.Connect(connecting, f.outbox.databaseURL)
-	if err == nil {
-		defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-		err = do(conn)
-	}
+// attempt only logs the error of something that a fault has tried, because another fault may have stopped the server.
+func (f *faultEnv) attempt(err error) {
 	if err != nil {
-		f.logf("the operator has no luck: %.200q", err.Error())
+		f.logf("that has failed: %.200q", err.Error())
 	}
-	return ctx.Err()
 }
 
 // breakProxies returns a fault that breaks the proxies of one relay, or of all relays, and restores them after a random time.
@@ -241,7 +226,7 @@ func breakProxies(link func(*slot, *outbox) proxies, breakIt func(*stack.Proxy))
 			link(b, f.outbox).ForEach(breakIt)
 		}
 		f.logf("links of relay %s broken for %s", strings.Join(who, ", "), lasting)
-		sleep(ctx, lasting)
+		_ = kit.Sleep(ctx, lasting)
 		for _, b := range hit {
 			if err := link(b, f.outbox).Resume(); err != nil {
 				return err

@@ -21,24 +21,18 @@ type ledger struct {
 	transactions int              // number of transactions
 	events       []entry          // by event number; the first is not used
 	waiting      map[int]struct{} // numbers of events that were committed, but not received
-	quietPeriod  int              // number of the current period without faults; 0 during faults
-	latencies    []time.Duration  // of events that were committed and received in the same quiet period
 
-	received    int                       // number of deliveries of known events
-	redelivered int                       // deliveries that RabbitMQ had marked as redelivered
-	duplicates  int                       // deliveries of events that were already in the inbox
-	failed      int                       // failed attempts of consumers
-	unexpected  []string                  // messages that no writer has sent
-	disorder    []string                  // effects of such events that were not applied right after those of the event before
-	misplaced   []string                  // messages in a queue or with the name of another outbox
-	changedIDs  map[int]map[uuid.UUID]int // events that arrived with several ids, with the number of deliveries for each id
+	received    int      // number of deliveries of known events
+	redelivered int      // deliveries that RabbitMQ had marked as redelivered
+	duplicates  int      // deliveries of events that were already in the inbox
+	failed      int      // failed attempts of consumers
+	findings    []string // failed checks of single messages
 }
 
 // entry is the record of an event.
 type entry struct {
 	outbox      *outbox
 	state       state
-	quietPeriod int       // in which it was committed
 	sent        time.Time // just before COMMIT
 	due         time.Time // when COMMIT returned, or later if the event was scheduled
 	first, last time.Time // deliveries
@@ -60,7 +54,7 @@ const (
 func (s state) String() string { return [...]string{"unknown", "committed", "rolled back"}[s] }
 
 func newLedger() *ledger {
-	return &ledger{events: make([]entry, 1), waiting: map[int]struct{}{}, changedIDs: map[int]map[uuid.UUID]int{}}
+	return &ledger{events: make([]entry, 1), waiting: map[int]struct{}{}}
 }
 
 // reserve reserves n consecutive event numbers for an outbox, and returns the first.
@@ -80,16 +74,12 @@ func (l *ledger) transaction() int {
 	return l.transactions
 }
 
-// committing records that COMMIT is about to be sent. Messages may arrive before COMMIT returns. The latencies of large transactions are
-// not recorded, because their events wait for each other at the consumer.
+// committing records that COMMIT is about to be sent. Messages may arrive before COMMIT returns.
 func (l *ledger) committing(numbers []int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, n := range numbers {
 		l.events[n].sent = time.Now()
-		if len(numbers) < 50 {
-			l.events[n].quietPeriod = l.quietPeriod
-		}
 	}
 }
 
@@ -100,11 +90,8 @@ func (l *ledger) committed(numbers []int, due map[int]time.Time) {
 	for _, n := range numbers {
 		e := &l.events[n]
 		e.state, e.due = isCommitted, time.Now()
-		if at, ok := due[n]; ok {
-			e.quietPeriod = 0
-			if at.After(e.due) {
-				e.due = at
-			}
+		if due[n].After(e.due) {
+			e.due = due[n]
 		}
 		if e.deliveries == 0 {
 			l.waiting[n] = struct{}{}
@@ -142,9 +129,9 @@ func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
 	}
 	e := &l.events[d.number]
 	if d.receiver != e.outbox.name {
-		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG QUEUE: number %d of %s arrived in a queue of %q", d.number, e.outbox.name, d.receiver))
+		l.findings = append(l.findings, fmt.Sprintf("WRONG QUEUE: number %d of %s arrived in a queue of %q", d.number, e.outbox.name, d.receiver))
 	} else if d.outboxName != e.outbox.name {
-		l.misplaced = append(l.misplaced, fmt.Sprintf("WRONG NAME: number %d of %s has the x-outbox %q", d.number, e.outbox.name, d.outboxName))
+		l.findings = append(l.findings, fmt.Sprintf("WRONG NAME: number %d of %s has the x-outbox %q", d.number, e.outbox.name, d.outboxName))
 	}
 	l.received++
 	e.last = time.Now()
@@ -156,19 +143,13 @@ func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
 	if e.deliveries == 1 {
 		e.first, e.id = e.last, d.id
 		delete(l.waiting, d.number)
-		if e.quietPeriod != 0 && e.quietPeriod == l.quietPeriod {
-			l.latencies = append(l.latencies, e.first.Sub(e.sent))
-		}
 		return
 	}
 	if !d.redelivered {
 		e.repeats++
 	}
 	if d.id != e.id {
-		if l.changedIDs[d.number] == nil {
-			l.changedIDs[d.number] = map[uuid.UUID]int{e.id: 1}
-		}
-		l.changedIDs[d.number][d.id]++
+		l.findings = append(l.findings, fmt.Sprintf("number %d came with the ids %s and %s", d.number, e.id, d.id))
 	}
 }
 
@@ -186,23 +167,10 @@ func (l *ledger) outboxOf(number int) *outbox {
 	return l.events[number].outbox
 }
 
-func (l *ledger) addDisorder(what string) {
+func (l *ledger) addFinding(format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.disorder = append(l.disorder, what)
-}
-
-func (l *ledger) addUnexpected(what string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.unexpected = append(l.unexpected, what)
-}
-
-// setQuietPeriod begins a period without faults. 0 ends it.
-func (l *ledger) setQuietPeriod(stretch int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.quietPeriod = stretch
+	l.findings = append(l.findings, fmt.Sprintf(format, args...))
 }
 
 // oldest returns the event that has waited longest to be received, and the time since it was due. Both are 0 if no event waits.
@@ -231,15 +199,4 @@ func (l *ledger) unreceived() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.waiting)
-}
-
-// percentile returns a percentile of the latencies.
-func (l *ledger) percentile(p int) time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.latencies) == 0 {
-		return 0
-	}
-	slices.Sort(l.latencies)
-	return l.latencies[(len(l.latencies)-1)*p/100]
 }

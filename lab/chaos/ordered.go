@@ -65,8 +65,8 @@ func (c *consumer) checkOrder(ctx context.Context, tx pgx.Tx, m *inbox.Message) 
 			m.OrderingKey, min(applied, event.Position), max(applied, event.Position)).Scan(&rows); err != nil {
 			return err
 		}
-		c.ledger.addDisorder(fmt.Sprintf("%s, stream %d: %s event %d was handled after event %d (redelivered: %t); %s",
-			c.outbox.name, event.Stream, time.Now().Format("15:04:05.000"), event.Position, applied, m.Redelivered, rows))
+		c.ledger.addFinding("OUT OF ORDER: %s, stream %d: %s event %d was handled after event %d (redelivered: %t); %s",
+			c.outbox.name, event.Stream, time.Now().Format("15:04:05.000"), event.Position, applied, m.Redelivered, rows)
 	}
 	_, err := tx.Exec(ctx, "update applied set position = $2 where stream = $1", event.Stream, event.Position)
 	return err

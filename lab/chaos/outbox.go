@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/sql"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // patternEntry is the name of the entry in the config file that has a pattern of schemas, and of its vhost.
@@ -49,7 +48,7 @@ func (w *harness) createOutboxes(ctx context.Context, program string) error {
 		if i < len(w.databases) {
 			statements += "create role " + relayRole + " login in role outbox_relay"
 		}
-		if err := o.withConn(ctx, func(conn *pgx.Conn) error { return execute(ctx, conn, statements) }); err != nil {
+		if err := kit.Exec(ctx, o.databaseURL, statements); err != nil {
 			return fmt.Errorf("creating the application's tables: %w", err)
 		}
 		if len(w.outboxesOf(o.entry)) == 0 {
@@ -80,12 +79,3 @@ func (w *harness) outboxesOf(entry string) []*outbox {
 
 // qualify returns the name of one of the outbox's queues, or one of its routing keys.
 func (o *outbox) qualify(name string) string { return o.name + "." + name }
-
-// withConn calls use with a new connection to the outbox's database.
-func (o *outbox) withConn(ctx context.Context, use func(*pgx.Conn) error) error {
-	conn, err := pgx.Connect(ctx, o.databaseURL)
-	if err != nil {
-		return err
-	}
-	return errors.Join(use(conn), conn.Close(context.WithoutCancel(ctx)))
-}

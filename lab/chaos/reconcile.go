@@ -4,40 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/scanner"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // totals are the results of a run.
 type totals struct {
 	committed, rolledBack int // events, by the state of their transaction
-
-	delivered     int // messages received by consumers
-	relayRepeats  int // messages that a relay has published again
-	brokerRepeats int // messages that RabbitMQ has delivered again
-	duplicates    int // messages with events that were already in the inbox
-
-	lost       int // committed events that no consumer has received
-	invented   int // received events that were not committed
-	misapplied int // committed events without exactly one effect
-	twice      int // events with more effects than expected
-	ordered    int // committed events with an ordering key
-
-	takeovers           int // times that a relay has replaced the owner of an outbox
-	repeatsWithoutCause int // of relayRepeats, those beyond the events in flight during faults and takeovers
-
-	retried             int // events with more than one attempt to publish them
-	retriedWithoutCause int // of these, events without a fault that explains it
-	mostAttempts        int
-
-	drained time.Duration // time from the last fault until all events were handled
+	ordered               int // committed events with an ordering key
+	relayRepeats          int // messages that a relay has published again
+	takeovers             int // times that a relay has replaced the owner of an outbox
+	retried               int // events with more than one attempt to publish them
+	mostAttempts          int
+	drained               time.Duration // time from the last fault until all events were handled
 }
 
 // reconcile waits until all committed events are published and handled, and stops the relays. Then it compares what the writers have
@@ -57,7 +47,7 @@ func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 		unfinished, err = sum(ctx, conns, "select count(*) from events where status not in ('PUBLISHED', 'DEAD')")
 		return err != nil || unfinished == 0
 	}
-	if !waitFor(ctx, recoveryTimeout, drained) && ctx.Err() == nil {
+	if !kit.WaitFor(ctx, recoveryTimeout, drained) && ctx.Err() == nil {
 		w.addFinding("an outbox is not drained %s after the last fault", recoveryTimeout)
 	}
 	consumed := func() bool {
@@ -65,7 +55,7 @@ func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 		effects, err = sum(ctx, conns, "select count(distinct number) from effects")
 		return err != nil || w.ledger.unreceived() == 0 && effects >= w.committed()
 	}
-	if err == nil && !waitFor(ctx, consumersTimeout, consumed) && ctx.Err() == nil {
+	if err == nil && !kit.WaitFor(ctx, consumersTimeout, consumed) && ctx.Err() == nil {
 		w.addFinding("the queue is not consumed %s after the outbox was drained", consumersTimeout)
 	}
 	if err != nil || ctx.Err() != nil {
@@ -80,15 +70,14 @@ func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 	if err := w.relayGroup.stop(); err != nil {
 		w.addFinding("%v", err)
 	}
-	w.checkProcesses()
 	w.checkLogs()
 	effects := map[int]int{}
 	for o, conn := range conns {
 		if err := errors.Join(w.checkTable(ctx, o, conn), addEffects(ctx, conn, effects)); err != nil {
 			return s, err
 		}
-		if dead, err := o.countDeadLetters(); err != nil || dead > 0 {
-			w.addFinding("%d dead letters of the consumers of %s, %v", dead, o.name, err)
+		if err := o.checkDeadLetters(); err != nil {
+			w.addFinding("dead letters of the consumers of %s: %v", o.name, err)
 		}
 	}
 	if s.ordered, err = sum(ctx, conns, "select sum(position) from written"); err != nil {
@@ -143,7 +132,6 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 	l := w.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.delivered, s.brokerRepeats, s.duplicates = l.received, l.redelivered, l.duplicates
 	if l.failed > 0 {
 		w.addFinding("consumers have spent %d attempts on outages", l.failed)
 	}
@@ -163,41 +151,24 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 		}
 		switch {
 		case want == 1 && e.deliveries == 0:
-			s.lost++
 			wrong = append(wrong, n)
 			w.addFinding("LOST: number %d; %s", n, e.describe())
 		case want == 0 && e.deliveries > 0:
-			s.invented++
 			wrong = append(wrong, n)
 			w.addFinding("INVENTED: number %d was rolled back; %s", n, e.describe())
 		case effects[n] != want:
-			s.misapplied++
-			if effects[n] > want {
-				s.twice++
-			}
-			w.addFinding("number %d, %s, has had %d effects", n, e.state, effects[n])
+			w.addFinding("EFFECTS: number %d, %s, has had %d effects", n, e.state, effects[n])
 		}
 		if e.attempt > 1 {
 			s.retried++
 			if !w.isExplained(e) {
-				s.retriedWithoutCause++
-				w.addFinding("number %d needed attempt %d, and no fault explains it; %s", n, e.attempt, e.describe())
+				w.addFinding("RETRIED: number %d needed attempt %d, and no fault explains it; %s", n, e.attempt, e.describe())
 			}
 		}
 	}
 	w.checkRepeats(s)
-	for n, ids := range l.changedIDs {
-		w.addFinding("number %d came with several ids: %v", n, ids)
-	}
-	for _, what := range l.disorder {
-		w.addFinding("OUT OF ORDER: %s", what)
-	}
-	for _, what := range l.misplaced {
-		w.addFinding("%s", what)
-	}
-	for _, what := range l.unexpected {
-		s.invented++
-		w.addFinding("INVENTED: %s", what)
+	for _, finding := range l.findings {
+		w.addFinding("%s", finding)
 	}
 	return wrong
 }
@@ -222,7 +193,7 @@ func (w *harness) checkSessions(ctx context.Context, conn *pgx.Conn) {
 	relays := len(w.relayGroup.findSlots(true))
 	most := scanner.MinConns + 1 // the connections of the pool, and the listener
 	var sessions string
-	quiet := waitFor(ctx, cleanupTimeout, func() bool {
+	quiet := kit.WaitFor(ctx, cleanupTimeout, func() bool {
 		var names, largest int
 		err := conn.QueryRow(ctx, `select count(*), max(n), string_agg(application_name || ' ' || n, ', ') from (
 			select application_name, count(*) as n from pg_stat_activity
@@ -238,7 +209,7 @@ func (w *harness) checkSessions(ctx context.Context, conn *pgx.Conn) {
 func (w *harness) checkRelays(ctx context.Context) {
 	relays := len(w.relayGroup.findSlots(true))
 	var connections string
-	quiet := waitFor(ctx, cleanupTimeout, func() (ok bool) {
+	quiet := kit.WaitFor(ctx, cleanupTimeout, func() (ok bool) {
 		list, err := w.servers.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
 		connections = list
 		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays*len(w.relayGroup.entries())
@@ -247,26 +218,15 @@ func (w *harness) checkRelays(ctx context.Context) {
 		w.addFinding("%d relays should have a connection to the broker for each entry, but there are:\n%s", relays, connections)
 	}
 	for _, b := range w.relayGroup.findSlots(true) {
-		goroutines, err := b.relay.metric("go_goroutines")
+		m, err := b.relay.Metrics()
 		if err != nil {
 			w.addFinding("%v", err)
 		}
-		if inFlight, _ := b.relay.metric("outbox_in_flight_events"); inFlight != 0 {
-			w.addFinding("%s says that %v events are in flight", b.relay.name, inFlight)
+		if inFlight := m.Sum("outbox_in_flight_events"); inFlight != 0 {
+			w.addFinding("%s says that %v events are in flight", b.relay.Name, inFlight)
 		}
-		if goroutines > w.baseline+10 { // a relay can have a few connections more
-			w.addFinding("%s has %v goroutines, a new one %v", b.relay.name, goroutines, w.baseline)
-		}
-	}
-}
-
-// checkProcesses checks that all relay processes have ended.
-func (w *harness) checkProcesses() {
-	for _, p := range w.relayGroup.processes {
-		select {
-		case <-p.done:
-		default:
-			w.addFinding("%s is still there, process %d", p.name, p.cmd.Process.Pid)
+		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+10 { // a relay can have a few connections more
+			w.addFinding("%s has %v goroutines, a new one %v", b.relay.Name, goroutines, w.baseline)
 		}
 	}
 }
@@ -287,15 +247,26 @@ func (w *harness) checkLogs() {
 		password, _ := u.User.Password()
 		never = append(never, password)
 	}
-	logs, _ := filepath.Glob(filepath.Join(w.dir, "relay-*.log"))
-	for _, log := range logs {
-		text, err := os.ReadFile(log)
-		if err != nil {
-			w.addFinding("%v", err)
+	for name, line := range w.logLines() {
+		if slices.ContainsFunc(never, func(bad string) bool { return strings.Contains(line, bad) }) {
+			w.addFinding("the log of %s contains %.200q", name, line)
 		}
-		for _, bad := range never {
-			if strings.Contains(string(text), bad) {
-				w.addFinding("%s contains %q", log, bad)
+	}
+}
+
+// logLines returns all lines that relays have logged, each with the name of its relay.
+func (w *harness) logLines() iter.Seq2[string, string] {
+	return func(yield func(name, line string) bool) {
+		logs, _ := filepath.Glob(filepath.Join(w.dir, "relay-*.log"))
+		for _, log := range logs {
+			text, err := os.ReadFile(log)
+			if err != nil {
+				w.addFinding("%v", err)
+			}
+			for line := range strings.SplitSeq(string(text), "\n") {
+				if !yield(strings.TrimSuffix(filepath.Base(log), ".log"), line) {
+					return
+				}
 			}
 		}
 	}

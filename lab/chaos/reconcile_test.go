@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/inbox"
@@ -23,11 +22,7 @@ func TestChecksCanFail(t *testing.T) {
 		number           int
 		receiver, header string
 	}
-	conn, err := pgx.Connect(t.Context(), stacktest.NewDatabase(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close(t.Context()) }()
+	conn := stacktest.Connect(t, stacktest.NewDatabase(t))
 	for want, messages := range map[string][]message{
 		"":             {{1, "a", "a"}, {2, "a", "a"}},
 		"LOST":         {{1, "a", "a"}},
@@ -42,7 +37,7 @@ func TestChecksCanFail(t *testing.T) {
 		w.ledger.committed([]int{1, 2}, nil)
 		tx, err := conn.Begin(t.Context())
 		if err == nil {
-			err = execute(t.Context(), conn, schema, orderedSchema, "create table events (sequence bigint, ordering_key text, payload json)")
+			_, err = conn.Exec(t.Context(), schema+orderedSchema+"create table events (sequence bigint, ordering_key text, payload json)")
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -7,8 +7,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // In these faults a server works, but refuses requests. Their end must succeed even if another fault has stopped the server, so it is
@@ -17,24 +18,20 @@ import (
 // makeReadOnly makes the database read-only.
 func makeReadOnly(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting := randomBetween(r, 500*time.Millisecond, 2*lease)
-	err := f.onDatabase(ctx, func(conn *pgx.Conn) error {
-		f.logf("database read-only for %s", lasting)
-		return execute(ctx, conn, "alter system set default_transaction_read_only = on", "select pg_reload_conf()")
-	})
-	sleep(ctx, lasting)
-	return errors.Join(err, f.restore(ctx, "alter system reset default_transaction_read_only", "select pg_reload_conf()"))
+	f.logf("database read-only for %s", lasting)
+	f.attempt(kit.Exec(ctx, f.outbox.databaseURL, "alter system set default_transaction_read_only = on", "select pg_reload_conf()"))
+	_ = kit.Sleep(ctx, lasting)
+	return f.restore(ctx, "alter system reset default_transaction_read_only", "select pg_reload_conf()")
 }
 
 // limitConnections forbids new connections of the relays. It also terminates some of their sessions, so that the relays need new ones.
 func limitConnections(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting, share := randomBetween(r, 500*time.Millisecond, 2*lease), pick(r, []float64{0.3, 1})
-	err := f.onDatabase(ctx, func(conn *pgx.Conn) error {
-		f.logf("relays get no connection for %s, and lose each with a chance of %g", lasting, share)
-		return execute(ctx, conn, "alter role "+relayRole+" connection limit 0",
-			fmt.Sprintf("select pg_terminate_backend(pid) from pg_stat_activity where usename = '%s' and random() < %g", relayRole, share))
-	})
-	sleep(ctx, lasting)
-	return errors.Join(err, f.restore(ctx, "alter role "+relayRole+" connection limit -1"))
+	f.logf("relays get no connection for %s, and lose each with a chance of %g", lasting, share)
+	f.attempt(kit.Exec(ctx, f.outbox.databaseURL, "alter role "+relayRole+" connection limit 0",
+		fmt.Sprintf("select pg_terminate_backend(pid) from pg_stat_activity where usename = '%s' and random() < %g", relayRole, share)))
+	_ = kit.Sleep(ctx, lasting)
+	return f.restore(ctx, "alter role "+relayRole+" connection limit -1")
 }
 
 // forbidPublishing revokes the permission to publish to the exchange. It also closes all connections, because channels cache permissions.
@@ -45,13 +42,11 @@ func forbidPublishing(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		_, err := f.servers.Rabbitmqctl(ctx, "set_permissions", "-p", f.outbox.entry, "guest", ".*", write, ".*")
 		return err
 	}
-	if err := permit("^(?!" + exchange + "$)"); err != nil {
-		f.logf("the operator has no luck: %.100q", err.Error())
-	}
+	f.attempt(permit("^(?!" + exchange + "$)"))
 	if err := closeConnections(ctx, f, r); err != nil {
 		return err
 	}
-	sleep(ctx, lasting)
+	_ = kit.Sleep(ctx, lasting)
 	return f.retry(ctx, func() error { return permit(".*") })
 }
 
@@ -65,10 +60,8 @@ func limitQueues(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 			"^("+f.outbox.qualify(queue)+"|"+f.outbox.qualify(orderedQueue)+")$", fmt.Sprintf(`{"max-length": %d}`, messages))
 		return err
 	}
-	if err := limit(room); err != nil {
-		f.logf("the operator has no luck: %.100q", err.Error())
-	}
-	sleep(ctx, lasting)
+	f.attempt(limit(room))
+	_ = kit.Sleep(ctx, lasting)
 	return f.retry(ctx, func() error { return limit(1_000_000_000) })
 }
 
@@ -77,10 +70,8 @@ func limitQueues(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 func deleteExchange(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	lasting := randomUpTo(r, 3*time.Second)
 	f.logf("exchange of %s deleted, its queue bound again after %s", f.outbox.name, lasting)
-	if err := f.outbox.deleteExchange(); err != nil {
-		f.logf("the operator has no luck: %.100q", err.Error())
-	}
-	sleep(ctx, lasting)
+	f.attempt(kit.WithChannel(f.outbox.amqpURL, func(ch *amqp.Channel) error { return ch.ExchangeDelete(exchange, false, false) }))
+	_ = kit.Sleep(ctx, lasting)
 	var errs []error
 	for _, o := range f.outboxesOf(f.outbox.entry) {
 		errs = append(errs, f.retry(ctx, o.declareQueues))
@@ -88,49 +79,15 @@ func deleteExchange(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	return errors.Join(errs...)
 }
 
-func (o *outbox) deleteExchange() error {
-	conn, err := amqp.Dial(o.amqpURL)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	channel, err := conn.Channel()
-	if err != nil {
-		return err
-	}
-	return channel.ExchangeDelete(exchange, false, false)
-}
-
 // restore executes the statements, and retries until all succeed.
 func (f *faultEnv) restore(ctx context.Context, statements ...string) error {
-	return f.retry(ctx, func() error {
-		connecting, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		conn, err := pgx.Connect(connecting, f.outbox.databaseURL)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-		return execute(connecting, conn, statements...)
-	})
+	return f.retry(ctx, func() error { return kit.Exec(ctx, f.outbox.databaseURL, statements...) })
 }
 
 // retry calls do until it succeeds, or returns its error after recoveryTimeout.
-func (f *faultEnv) retry(ctx context.Context, do func() error) error {
-	var err error
-	if !waitFor(ctx, recoveryTimeout, func() bool { err = do(); return err == nil }) {
-		return err
-	}
-	return nil
-}
-
-func execute(ctx context.Context, conn *pgx.Conn, statements ...string) error {
-	for _, statement := range statements {
-		if _, err := conn.Exec(ctx, statement); err != nil {
-			return err
-		}
-	}
-	return nil
+func (f *faultEnv) retry(ctx context.Context, do func() error) (err error) {
+	kit.WaitFor(ctx, recoveryTimeout, func() bool { err = do(); return err == nil })
+	return err
 }
 
 // pauseEvents pauses the outbox or an event type, and then perhaps another. It ends the pauses one after the other.
@@ -139,7 +96,7 @@ func pauseEvents(ctx context.Context, f *faultEnv, r *rand.Rand) (err error) {
 	scopes := []string{pick(r, all), pick(r, all)}
 	for _, action := range []string{"pause", "resume"} {
 		for _, scope := range scopes {
-			sleep(ctx, randomUpTo(r, 3*time.Second))
+			_ = kit.Sleep(ctx, randomUpTo(r, 3*time.Second))
 			f.logf("%s %s", action, scope)
 			err = errors.Join(err, f.restore(ctx, fmt.Sprintf("select %s(%s, 'chaos')", action, scope)))
 		}

@@ -4,8 +4,9 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"syscall"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // picker chooses the relay that a fault hits.
@@ -17,15 +18,15 @@ func pickAny(c *relayGroup, r *rand.Rand) *slot { return pick(r, c.findSlots(tru
 func pickOwner(c *relayGroup, r *rand.Rand) *slot {
 	all := c.findSlots(true)
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all[max(slices.IndexFunc(all, func(b *slot) bool { return b.relay.countOwned() > 0 }), 0)]
+	return all[max(slices.IndexFunc(all, func(b *slot) bool { return b.countOwned() > 0 }), 0)]
 }
 
 func killRelay(choose picker) func(context.Context, *faultEnv, *rand.Rand) error {
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		b, away := choose(f.relayGroup, r), randomUpTo(r, 3*time.Second)
-		f.logf("%s killed, %s away", b.relay.name, away)
-		b.relay.kill()
-		sleep(ctx, away)
+		f.logf("%s killed, %s away", b.relay.Name, away)
+		b.relay.Kill()
+		_ = kit.Sleep(ctx, away)
 		return f.relayGroup.start(b, r)
 	}
 }
@@ -35,9 +36,9 @@ func killAllRelays(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	f.logf("all relays killed, %s away", away)
 	all := f.relayGroup.findSlots(true)
 	for _, b := range all {
-		b.relay.kill()
+		b.relay.Kill()
 	}
-	sleep(ctx, away)
+	_ = kit.Sleep(ctx, away)
 	for _, b := range all {
 		if err := f.relayGroup.start(b, r); err != nil {
 			return err
@@ -49,11 +50,8 @@ func killAllRelays(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 func freezeRelay(choose picker, most time.Duration) func(context.Context, *faultEnv, *rand.Rand) error {
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		b, frozen := choose(f.relayGroup, r), randomBetween(r, 200*time.Millisecond, most)
-		f.logf("%s frozen for %s", b.relay.name, frozen)
-		b.relay.signal(syscall.SIGSTOP)
-		sleep(ctx, frozen)
-		b.relay.signal(syscall.SIGCONT)
-		return nil
+		f.logf("%s frozen for %s", b.relay.Name, frozen)
+		return freeze(ctx, b.relay, frozen)
 	}
 }
 
@@ -61,31 +59,32 @@ func freezeRelay(choose picker, most time.Duration) func(context.Context, *fault
 // events of its term in memory.
 func freezeOwnerUntilReplaced(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	frozen, longer, began := pickOwner(f.relayGroup, r), randomUpTo(r, lease), time.Now()
-	f.logf("%s frozen", frozen.relay.name)
-	frozen.relay.signal(syscall.SIGSTOP)
-	defer frozen.relay.signal(syscall.SIGCONT)
+	f.logf("%s frozen", frozen.relay.Name)
+	if err := frozen.relay.Freeze(); err != nil {
+		return err
+	}
 	isReplaced := func() bool {
 		owned := 0
 		for _, b := range f.relayGroup.findSlots(true) {
 			if b != frozen {
-				owned += b.relay.countOwned()
+				owned += b.countOwned()
 			}
 		}
 		return owned >= len(f.outboxes)
 	}
-	if waitFor(ctx, recoveryTimeout, isReplaced) {
+	if kit.WaitFor(ctx, recoveryTimeout, isReplaced) {
 		f.logf("replaced after %s, frozen for another %s", time.Since(began), longer)
 	} else if ctx.Err() == nil {
-		f.addFinding("%s is frozen, and has not been replaced after %s", frozen.relay.name, recoveryTimeout)
+		f.addFinding("%s is frozen, and has not been replaced after %s", frozen.relay.Name, recoveryTimeout)
 	}
-	sleep(ctx, longer)
-	return nil
+	_ = kit.Sleep(ctx, longer)
+	return frozen.relay.Thaw()
 }
 
 func stopOwner(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	b, away := pickOwner(f.relayGroup, r), randomUpTo(r, time.Second)
 	f.stopRelay(b)
-	sleep(ctx, away)
+	_ = kit.Sleep(ctx, away)
 	return f.relayGroup.start(b, r)
 }
 
@@ -104,8 +103,8 @@ func addOrRemoveRelay(_ context.Context, f *faultEnv, r *rand.Rand) error {
 
 // stopRelay stops a relay with SIGTERM. The relay must end in time, also during another fault.
 func (f *faultEnv) stopRelay(b *slot) {
-	f.logf("%s stopped", b.relay.name)
-	if err := b.relay.stop(stopTimeout); err != nil {
+	f.logf("%s stopped", b.relay.Name)
+	if err := b.relay.Stop(); err != nil {
 		f.addFinding("%v", err)
 	}
 	b.relay = nil

@@ -1,11 +1,9 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,19 +11,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/lab/child"
 )
 
 // Settings of the relays. Leases and timeouts are so short that faults can be longer, but long enough for a busy machine.
 const (
-	lease       = 10 * time.Second
-	batchSize   = 100
-	grace       = 5 * time.Second
-	stopTimeout = grace + 30*time.Second // more than the grace, because the machine may be busy
+	lease     = 10 * time.Second
+	batchSize = 100
 )
 
 var settings = []string{
-	"OUTBOX_LEASE=" + lease.String(), "OUTBOX_CONFIRM_TIMEOUT=8s", "OUTBOX_SCAN_INTERVAL=2s", "OUTBOX_GRACE=" + grace.String(),
+	"OUTBOX_LEASE=" + lease.String(), "OUTBOX_CONFIRM_TIMEOUT=8s", "OUTBOX_SCAN_INTERVAL=2s",
 	"OUTBOX_BATCH_SIZE=" + strconv.Itoa(batchSize), "OUTBOX_LOG_LEVEL=debug", "OUTBOX_LOG_FORMAT=json",
 	"OUTBOX_ROUTING_KEY={{.Outbox}}.{{.EventType}}",
 }
@@ -34,43 +30,39 @@ var settings = []string{
 // fields need no lock.
 type slot struct {
 	number   int
-	httpAddr string
 	postgres proxies
 	rabbitmq proxies
-	relay    *relay // nil if no relay runs
-	starts   int    // number of relays that were started in this slot
+	relay    *child.Relay // nil if no relay runs
 }
 
 // relayGroup manages all relay processes.
 type relayGroup struct {
-	program   string
-	dir       string // for the logs of the relays
-	settings  []string
-	outboxes  []*outbox
-	slots     []*slot
-	died      func(*relay)
-	processes []*relay // all relays that were ever started
+	program  string
+	dir      string // for the logs of the relays
+	settings []string
+	outboxes []*outbox
+	slots    []*slot
+	died     func(error)
+	starts   int // number of relays that were ever started
 }
 
 func (w *harness) newRelayGroup(program string, more ...string) (*relayGroup, error) {
-	c := &relayGroup{program: program, dir: w.dir, settings: append(more, settings...), outboxes: w.outboxes, died: w.reportUnexpectedExit}
+	c := &relayGroup{program: program, dir: w.dir, settings: append(more, settings...), outboxes: w.outboxes}
+	c.died = func(err error) { w.addFinding("%v", err) }
 	var databaseURLs []string
 	for _, server := range w.databases {
 		databaseURLs = append(databaseURLs, strings.Replace(server.DatabaseURL, "//postgres:", "//"+relayRole+":", 1))
 	}
 	for i := range w.o.relays {
 		b := &slot{number: i + 1}
-		port, err := stack.FreePort()
-		if err == nil {
-			b.postgres, err = newProxies(databaseURLs...)
-		}
+		var err error
+		b.postgres, err = newProxies(databaseURLs...)
 		if err == nil {
 			b.rabbitmq, err = newProxies(w.servers.AMQPURLs()...)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("preparing relay %d: %w", b.number, err)
 		}
-		b.httpAddr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 		c.slots = append(c.slots, b)
 	}
 	return c, nil
@@ -108,20 +100,15 @@ func (c *relayGroup) entries() (first []*outbox) {
 }
 
 // start starts a new relay in the slot. One relay in four is told, by listen-url, that its database URLs lead to poolers.
-func (c *relayGroup) start(b *slot, r *rand.Rand) error {
-	b.starts++
-	name := fmt.Sprintf("relay-%d.%d", b.number, b.starts)
+func (c *relayGroup) start(b *slot, r *rand.Rand) (err error) {
+	c.starts++
+	name := fmt.Sprintf("relay-%d.%d", b.number, c.starts)
 	file := filepath.Join(c.dir, name+".yaml")
 	if err := os.WriteFile(file, []byte(c.config(b, r.IntN(4) == 0)), 0o600); err != nil {
 		return err
 	}
-	started, err := startRelay(c.program, c.dir, name, b.httpAddr, append([]string{"OUTBOX_CONFIG=" + file}, c.settings...), c.died)
-	if err != nil {
-		return err
-	}
-	b.relay = started
-	c.processes = append(c.processes, started)
-	return nil
+	b.relay, err = child.StartRelay(c.program, c.dir, name, c.died, append([]string{"OUTBOX_CONFIG=" + file}, c.settings...)...)
+	return err
 }
 
 // findSlots returns the slots with a running relay, or those without one.
@@ -135,21 +122,11 @@ func (c *relayGroup) findSlots(running bool) []*slot {
 	return matching
 }
 
-// waitUntilReady waits until every relay can publish, and its listener is connected.
-func (c *relayGroup) waitUntilReady(ctx context.Context, limit time.Duration) error {
-	for _, b := range c.findSlots(true) {
-		if !waitFor(ctx, limit, func() bool { return b.relay.ready(len(c.outboxes)) }) {
-			return fmt.Errorf("%s is not ready after %s", b.relay.name, limit)
-		}
-	}
-	return nil
-}
-
 // stop ends all relays with SIGTERM.
 func (c *relayGroup) stop() error {
 	var failed []error
 	for _, b := range c.findSlots(true) {
-		failed = append(failed, b.relay.stop(stopTimeout))
+		failed = append(failed, b.relay.Stop())
 		b.relay = nil
 	}
 	return errors.Join(failed...)
@@ -157,32 +134,17 @@ func (c *relayGroup) stop() error {
 
 // close kills all processes, and closes all proxies.
 func (c *relayGroup) close() {
-	for _, p := range c.processes {
-		p.kill()
-	}
 	for _, b := range c.slots {
+		if b.relay != nil {
+			b.relay.Kill()
+		}
 		b.postgres.Close()
 		b.rabbitmq.Close()
 	}
 }
 
-// waitFor polls until holds returns true. It returns false if that takes longer than limit, or if ctx is done.
-func waitFor(ctx context.Context, limit time.Duration, holds func() bool) bool {
-	deadline := time.Now().Add(limit)
-	for !holds() {
-		if time.Now().After(deadline) || !sleep(ctx, 20*time.Millisecond) {
-			return false
-		}
-	}
-	return true
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
+// countOwned returns the number of outboxes that the slot's relay owns, or 0 if it does not answer.
+func (b *slot) countOwned() int {
+	m, _ := b.relay.Metrics()
+	return m.Sum("outbox_owner")
 }

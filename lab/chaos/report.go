@@ -1,12 +1,14 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // maxFindingsPrinted is the maximum number of findings in the report. The timeline contains all.
@@ -22,9 +24,12 @@ func (w *harness) report(s totals, faultsTook time.Duration) {
 	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays, outboxes: %d\n\n",
 		w.o.seed, faultsTook.Round(time.Second), kind, w.o.relays, w.o.outboxes)
 	fmt.Fprintln(out, "fault\ttimes\trecovered after, median\tlongest")
-	for _, row := range w.byKind() {
-		fmt.Fprintf(out, "%s\t%d\t%s\t%s\n", row.kind, row.times, row.at(50), row.at(100))
+	times, recoveries := w.byKind()
+	for _, kind := range slices.Sorted(maps.Keys(times)) {
+		fmt.Fprintf(out, "%s\t%d\t%s\t%s\n", kind, times[kind], percentile(recoveries[kind], 50), percentile(recoveries[kind], 100))
 	}
+	w.ledger.mu.Lock() // because the consumers still run
+	defer w.ledger.mu.Unlock()
 	fmt.Fprintln(out)
 	for _, line := range []struct {
 		what  string
@@ -32,27 +37,24 @@ func (w *harness) report(s totals, faultsTook time.Duration) {
 	}{
 		{"events committed", s.committed},
 		{"of these with an ordering key", s.ordered},
-		{"not handled in the order of their key", len(w.ledger.disorder)},
+		{"not handled in the order of their key", w.countFindings("OUT OF ORDER")},
 		{"events rolled back", s.rolledBack},
-		{"messages delivered", s.delivered},
-		{"lost", s.lost},
-		{"invented", s.invented},
-		{"in another queue or under another name", len(w.ledger.misplaced)},
-		{"effects not exactly once", s.misapplied},
-		{"duplicates delivered", s.duplicates},
-		{"effects twice", s.twice},
+		{"messages delivered", w.ledger.received},
+		{"lost", w.countFindings("LOST")},
+		{"invented", w.countFindings("INVENTED")},
+		{"in another queue or under another name", w.countFindings("WRONG")},
+		{"effects not exactly once", w.countFindings("EFFECTS")},
+		{"duplicates delivered", w.ledger.duplicates},
 		{"duplicated by a relay", s.relayRepeats},
-		{"of these without a fault or takeover that explains it", s.repeatsWithoutCause},
-		{"handed out again by the broker", s.brokerRepeats},
+		{"events repeated without a fault or takeover that explains it", w.countFindings("REPEATED")},
+		{"handed out again by the broker", w.ledger.redelivered},
 		{"events with more than one attempt", s.retried},
-		{"of these without a fault that explains it", s.retriedWithoutCause},
+		{"of these without a fault that explains it", w.countFindings("RETRIED")},
 		{"most attempts of one event", s.mostAttempts},
-		{"longest recovery", w.longest().Round(10 * time.Millisecond)},
+		{"longest recovery", percentile(slices.Concat(slices.Collect(maps.Values(recoveries))...), 100)},
 		{"drained after the last fault in", s.drained.Round(10 * time.Millisecond)},
 		{"takeovers", s.takeovers},
-		{"relay processes", len(w.relayGroup.processes)},
-		{"commit to consumed without faults, p50", w.ledger.percentile(50).Round(100 * time.Microsecond)},
-		{"commit to consumed without faults, p99", w.ledger.percentile(99).Round(100 * time.Microsecond)},
+		{"relay processes", w.relayGroup.starts},
 	} {
 		fmt.Fprintf(out, "%s\t%v\n", line.what, line.value)
 	}
@@ -67,61 +69,33 @@ func (w *harness) report(s totals, faultsTook time.Duration) {
 	}
 }
 
-// row is the line of a kind of fault in the report. If there were two faults at the same time, both are counted, but the recovery belongs
-// to the row "two at once".
-type row struct {
-	kind       string
-	times      int
-	recoveries []time.Duration // in ascending order
+// countFindings returns the number of findings that begin with prefix.
+func (w *harness) countFindings(prefix string) int {
+	return len(slices.DeleteFunc(slices.Clone(w.findings), func(finding string) bool { return !strings.HasPrefix(finding, prefix) }))
 }
 
-const pairs = "two at once"
-
-func (w *harness) byKind() []*row {
-	rows := map[string]*row{}
-	get := func(kind string) *row {
-		if rows[kind] == nil {
-			rows[kind] = &row{kind: kind}
-		}
-		return rows[kind]
-	}
+// byKind returns how often each kind of fault has happened, and the recoveries from it. If there were two faults at the same time, both are
+// counted, but the recovery belongs to the kind "two at once".
+func (w *harness) byKind() (times map[string]int, recoveries map[string][]time.Duration) {
+	times, recoveries = map[string]int{}, map[string][]time.Duration{}
 	for _, e := range w.episodes {
-		for _, kind := range e.kinds {
-			get(kind).times++
+		kinds := e.kinds
+		if len(kinds) > 1 {
+			kinds = append([]string{"two at once"}, kinds...)
 		}
-		of := get(e.kinds[0])
-		if len(e.kinds) > 1 {
-			of = get(pairs)
-			of.times++
+		for _, kind := range kinds {
+			times[kind]++
 		}
 		if e.recovery >= 0 {
-			of.recoveries = append(of.recoveries, e.recovery)
+			recoveries[kinds[0]] = append(recoveries[kinds[0]], e.recovery)
 		}
 	}
-	for _, r := range rows {
-		slices.Sort(r.recoveries)
-	}
-	return slices.SortedFunc(maps.Values(rows), func(a, b *row) int {
-		switch pairs {
-		case a.kind:
-			return 1
-		case b.kind:
-			return -1
-		}
-		return cmp.Compare(a.kind, b.kind)
-	})
+	return times, recoveries
 }
 
-func (r *row) at(percent int) string {
-	if len(r.recoveries) == 0 {
+func percentile(values []time.Duration, p float64) string {
+	if len(values) == 0 {
 		return "-"
 	}
-	return r.recoveries[(len(r.recoveries)-1)*percent/100].Round(10 * time.Millisecond).String()
-}
-
-func (w *harness) longest() (longest time.Duration) {
-	for _, e := range w.episodes {
-		longest = max(longest, e.recovery)
-	}
-	return longest
+	return kit.Percentile(values, p).Round(time.Millisecond).String()
 }

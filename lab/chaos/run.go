@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/lab/build"
 )
@@ -29,9 +31,8 @@ type options struct {
 }
 
 const (
-	writers        = 4 // of each outbox
-	consumers      = 2 // of each outbox
-	readyTimeout   = 5 * time.Minute
+	writers        = 4                // of each outbox
+	consumers      = 2                // of each outbox
 	cleanupTimeout = 30 * time.Second // for sessions and connections to disappear
 )
 
@@ -46,7 +47,7 @@ type harness struct {
 	ledger     *ledger
 	began      time.Time
 	timeline   io.Writer
-	baseline   float64 // highest number of goroutines of a relay at the beginning
+	baseline   int // highest number of goroutines of a relay at the beginning
 	episodes   []episode
 
 	mu       sync.Mutex
@@ -80,11 +81,7 @@ func run(ctx, interrupted context.Context, o options) (err error) {
 		}
 	}()
 	program := filepath.Join(dir, "outbox-relay")
-	var flags []string
-	if race {
-		flags = []string{"-race"}
-	}
-	if err := build.Relay(ctx, program, flags...); err != nil {
+	if err := build.Relay(ctx, program); err != nil {
 		return err
 	}
 	defer func() {
@@ -128,21 +125,18 @@ func (w *harness) runScenario(ctx, interrupted context.Context, program string) 
 			return err
 		}
 	}
-	if err := w.relayGroup.waitUntilReady(ctx, readyTimeout); err != nil {
-		return err
-	}
 	for _, b := range w.relayGroup.findSlots(true) {
-		n, err := b.relay.metric("go_goroutines")
+		if err := b.relay.WaitUntilReady(ctx, len(w.outboxes)); err != nil {
+			return err
+		}
+		m, err := b.relay.Metrics()
 		if err != nil {
 			return err
 		}
-		w.baseline = max(w.baseline, n)
+		w.baseline = max(w.baseline, m.Sum("go_goroutines"))
 	}
 
-	stopConsumers, err := w.consume(ctx)
-	if err != nil {
-		return err
-	}
+	stopConsumers := w.consume(ctx)
 	defer func() { err = errors.Join(err, stopConsumers()) }()
 	var working sync.WaitGroup
 	writerCtx, stopWriters := context.WithCancel(ctx)
@@ -179,34 +173,19 @@ func (w *harness) runScenario(ctx, interrupted context.Context, program string) 
 }
 
 // consume starts the consumers, and returns a function that stops them.
-func (w *harness) consume(ctx context.Context) (stop func() error, err error) {
+func (w *harness) consume(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
-	var consuming sync.WaitGroup
-	failed := make([]error, consumers*len(w.outboxes))
-	var clean []func()
-	stop = func() error {
+	var consuming errgroup.Group
+	for i := range consumers * len(w.outboxes) {
+		c := &consumer{outbox: w.outboxes[i/consumers], ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
+		consuming.Go(func() error {
+			return c.run(ctx, w.servers.AMQPURLs(), filepath.Join(w.dir, fmt.Sprintf("consumer-%d.log", i+1)))
+		})
+	}
+	return func() error {
 		cancel()
-		consuming.Wait()
-		for _, f := range clean {
-			f()
-		}
-		return errors.Join(failed...)
+		return consuming.Wait()
 	}
-	for i := range failed {
-		log, err := os.Create(filepath.Join(w.dir, fmt.Sprintf("consumer-%d.log", i+1)))
-		if err != nil {
-			return nil, errors.Join(err, stop())
-		}
-		clean = append(clean, func() { _ = log.Close() })
-		link, err := newProxies(w.servers.AMQPURLs()...)
-		if err != nil {
-			return nil, errors.Join(err, stop())
-		}
-		clean = append(clean, link.Close)
-		c := &consumer{outbox: w.outboxes[i/consumers], ledger: w.ledger, link: link, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
-		consuming.Go(func() { failed[i] = c.run(ctx, log) })
-	}
-	return stop, nil
 }
 
 // logf writes a line to the timeline.
@@ -222,10 +201,6 @@ func (w *harness) addFinding(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.findings = append(w.findings, fmt.Sprintf(format, args...))
-}
-
-func (w *harness) reportUnexpectedExit(r *relay) {
-	w.addFinding("%s ended by itself, %s", r.name, r.cmd.ProcessState)
 }
 
 // keepLogs moves the logs of the servers to w.dir, because the servers' folder is deleted at the end.

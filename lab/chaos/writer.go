@@ -8,6 +8,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -37,42 +41,20 @@ type writer struct {
 	maxPause time.Duration // between two transactions
 	ledger   *ledger
 	random   *rand.Rand
-	conn     *pgx.Conn // nil if not connected
+	pool     *pgxpool.Pool // replaces a connection that was lost
 }
 
 // run writes until ctx is done. It finishes its last transaction, and waits for the database if necessary.
-func (w *writer) run(ctx context.Context) error {
+func (w *writer) run(ctx context.Context) (err error) {
 	detached := context.WithoutCancel(ctx)
-	defer func() {
-		if w.conn != nil {
-			_ = w.conn.Close(detached)
-		}
-	}()
-	for ctx.Err() == nil {
-		if w.ledger.isOverloaded() {
-			sleep(ctx, 50*time.Millisecond)
-			continue
-		}
-		if err := w.connect(ctx); err != nil {
-			continue
-		}
-		if err := w.writeTransaction(detached); err != nil {
-			return err
-		}
-		sleep(ctx, randomUpTo(w.random, w.maxPause))
+	if w.pool, err = pgxpool.New(detached, w.outbox.databaseURL); err != nil {
+		return err
 	}
-	return nil
-}
-
-func (w *writer) connect(ctx context.Context) (err error) {
-	if w.conn != nil {
-		return nil
-	}
-	connecting, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	if w.conn, err = pgx.Connect(connecting, w.outbox.databaseURL); err != nil {
-		w.conn = nil
-		sleep(ctx, 100*time.Millisecond)
+	defer w.pool.Close()
+	for err == nil && kit.Sleep(ctx, randomUpTo(w.random, w.maxPause)) == nil {
+		if !w.ledger.isOverloaded() {
+			err = w.writeTransaction(detached)
+		}
 	}
 	return err
 }
@@ -86,20 +68,15 @@ type transaction struct {
 	stream    int // number of the stream to which its events with an ordering key belong; 0 before the first of them
 }
 
-var errRollback = errors.New("rolled back on purpose")
-
 // writeTransaction writes a transaction of a random kind. It returns an error only if the test can't continue.
 func (w *writer) writeTransaction(ctx context.Context) error {
 	t := &transaction{id: w.ledger.transaction(), due: map[int]time.Time{}}
-	tx, err := w.conn.Begin(ctx)
+	tx, err := w.pool.Begin(ctx)
 	if err == nil {
 		if _, err = tx.Exec(ctx, "insert into transactions (id) values ($1)", t.id); err == nil {
 			err = w.fill(ctx, tx, t)
 		}
-		if err == nil && w.random.IntN(10) == 0 {
-			err = errRollback
-		}
-		if err == nil {
+		if err == nil && w.random.IntN(10) > 0 {
 			w.ledger.committing(t.numbers)
 			err = tx.Commit(ctx)
 			return w.resolveCommit(ctx, t, err)
@@ -107,10 +84,6 @@ func (w *writer) writeTransaction(ctx context.Context) error {
 		_ = tx.Rollback(ctx)
 	}
 	w.ledger.rolledBack(append(t.numbers, t.discarded...)) // COMMIT was not sent
-	if !errors.Is(err, errRollback) {
-		w.disconnect()
-		sleep(ctx, retryDelay)
-	}
 	return nil
 }
 
@@ -121,23 +94,14 @@ func (w *writer) resolveCommit(ctx context.Context, t *transaction, err error) e
 	w.ledger.rolledBack(t.discarded)
 	committed := err == nil
 	if err != nil && !errors.Is(err, pgx.ErrTxCommitRollback) {
-		w.disconnect()
-		deadline := time.Now().Add(resolveTimeout)
-		for {
-			if time.Now().After(deadline) {
-				return fmt.Errorf("the database does not tell whether transaction %d was committed: %w", t.id, err)
-			}
-			if err = w.connect(ctx); err != nil {
-				continue
-			}
-			tag, err := w.conn.Exec(ctx,
-				"insert into transactions (id, tombstone) values ($1, true) on conflict do nothing", t.id)
-			if err == nil {
-				committed = tag.RowsAffected() == 0
-				break
-			}
-			w.disconnect()
-			sleep(ctx, retryDelay)
+		isResolved := func() bool {
+			var tag pgconn.CommandTag
+			tag, err = w.pool.Exec(ctx, "insert into transactions (id, tombstone) values ($1, true) on conflict do nothing", t.id)
+			committed = tag.RowsAffected() == 0
+			return err == nil
+		}
+		if !kit.WaitFor(ctx, resolveTimeout, isResolved) {
+			return fmt.Errorf("the database does not tell whether transaction %d was committed: %w", t.id, err)
 		}
 	}
 	if committed {
@@ -148,19 +112,8 @@ func (w *writer) resolveCommit(ctx context.Context, t *transaction, err error) e
 	return nil
 }
 
-// retryDelay is the delay after an error.
-const retryDelay = 50 * time.Millisecond
-
 // resolveTimeout is how long resolveCommit waits for the database.
 const resolveTimeout = 3 * time.Minute
-
-// disconnect closes the connection, so that connect opens a new one.
-func (w *writer) disconnect() {
-	if w.conn != nil {
-		_ = w.conn.Close(context.Background())
-		w.conn = nil
-	}
-}
 
 // fill inserts the transaction's events.
 func (w *writer) fill(ctx context.Context, tx pgx.Tx, t *transaction) error {
@@ -181,7 +134,7 @@ func (w *writer) fill(ctx context.Context, tx pgx.Tx, t *transaction) error {
 		if err := w.insert(ctx, tx, t, 1); err != nil {
 			return err
 		}
-		sleep(ctx, randomUpTo(w.random, time.Second)) // as if the application did other work
+		_ = kit.Sleep(ctx, randomUpTo(w.random, time.Second)) // as if the application did other work
 		return w.insert(ctx, tx, t, w.random.IntN(3))
 	}
 }

@@ -18,12 +18,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 )
 
-// stopTimeout is the time after which Stop kills the process.
-const stopTimeout = 30 * time.Second
+// stopTimeout is the time after which Stop kills the process. It is much longer than a relay's grace, because the machine may be busy.
+const stopTimeout = grace + 30*time.Second
 
 // Process is a child process. A goroutine waits for its end. Its methods may be called by any goroutine.
 type Process struct {
-	name    string
+	Name    string
 	cmd     *exec.Cmd
 	logfile string
 	ending  atomic.Bool   // set by Stop and Kill
@@ -42,8 +42,8 @@ func Start(cmd *exec.Cmd, name, logfile string, died func(error)) (*Process, err
 		cmd.Stdout = log
 	}
 	cmd.Stderr = log
-	cmd.SysProcAttr = Attributes()
-	p := &Process{name: name, cmd: cmd, logfile: logfile, done: make(chan struct{})}
+	cmd.SysProcAttr = attributes()
+	p := &Process{Name: name, cmd: cmd, logfile: logfile, done: make(chan struct{})}
 
 	started := make(chan error)
 	go func() {
@@ -57,7 +57,7 @@ func Start(cmd *exec.Cmd, name, logfile string, died func(error)) (*Process, err
 		}
 		_ = cmd.Wait()
 		if !p.ending.Load() {
-			died(p.Failure("has ended"))
+			died(p.failure("has ended"))
 		}
 	}()
 	if err := <-started; err != nil {
@@ -90,10 +90,13 @@ func (p *Process) Stop() error {
 	select {
 	case <-p.done:
 	case <-time.After(stopTimeout):
+		_ = p.cmd.Process.Signal(syscall.SIGQUIT) // so that it writes the stacks of its goroutines to its log
+		time.Sleep(5 * time.Second)
 		p.Kill()
+		return p.failure(fmt.Sprintf("had not ended %s after SIGTERM", stopTimeout))
 	}
 	if !p.cmd.ProcessState.Success() {
-		return p.Failure("has not ended well")
+		return p.failure("has not ended well")
 	}
 	return nil
 }
@@ -119,7 +122,7 @@ func (p *Process) Thaw() error { return p.signal(syscall.SIGCONT) }
 
 func (p *Process) signal(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil {
-		return fmt.Errorf("sending %s to %s: %w", sig, p.name, err)
+		return fmt.Errorf("sending %s to %s: %w", sig, p.Name, err)
 	}
 	return nil
 }
@@ -133,13 +136,13 @@ func (p *Process) Log() []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// Failure returns an error that says what happened to the process, and contains the end of its log.
-func (p *Process) Failure(what string) error {
-	state := ""
-	if p.cmd.ProcessState != nil {
-		state = ", " + p.cmd.ProcessState.String()
-	}
+// failure returns an error that says what happened to the process, which has ended.
+func (p *Process) failure(what string) error {
+	return fmt.Errorf("%s %s, %s; its log ends so:\n%s", p.Name, what, p.cmd.ProcessState, p.tail())
+}
+
+// tail returns the end of the log.
+func (p *Process) tail() string {
 	lines := p.Log()
-	return fmt.Errorf("%s %s%s; its log ends so:\n  log | %s", p.name, what, state,
-		strings.Join(lines[max(0, len(lines)-15):], "\n  log | "))
+	return "  log | " + strings.Join(lines[max(0, len(lines)-15):], "\n  log | ")
 }

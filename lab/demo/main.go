@@ -3,7 +3,7 @@
 //
 //	demo [-relay ./outbox-relay] [-duration 10s] [-keep | -crash]
 //
-// It starts its own PostgreSQL and RabbitMQ, unless DATABASE_URL or AMQP_URL names a server.
+// It starts its own PostgreSQL and RabbitMQ. Without -crash it uses the servers that DATABASE_URL and AMQP_URL name, if they are set.
 package main
 
 import (
@@ -29,15 +29,13 @@ Next:
 func main() { os.Exit(runMain()) }
 
 func runMain() int {
-	if len(os.Args) == 2 && os.Args[1] == crash.WorkerArgument {
-		return runWorker()
-	}
 	relay := flag.String("relay", "./outbox-relay", "`path` of outbox-relay")
 	duration := flag.Duration("duration", 10*time.Second, "how long the sample shop takes orders while notifications work")
 	keep := flag.Bool("keep", false, "leave the servers and the relay up after the orders, until Ctrl-C")
 	crashes := flag.Bool("crash", false, "compare what is left when processes are killed")
 	flag.Parse()
-	if flag.NArg() > 0 || *duration < time.Second || *keep && *crashes {
+	isWorker := flag.Arg(0) == crash.WorkerArgument // a process that package crash has started, to kill it
+	if flag.NArg() > 0 && !isWorker || *duration < time.Second || *keep && *crashes {
 		flag.Usage()
 		return 2
 	}
@@ -45,18 +43,13 @@ func runMain() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the program at once
-	if err := runDemo(ctx, *relay, *duration, *keep, *crashes); err != nil {
-		fmt.Fprintln(os.Stderr, "demo:", err)
-		return 1
+	var err error
+	if isWorker {
+		err = crash.RunWorker(ctx)
+	} else {
+		err = runDemo(ctx, *relay, *duration, *keep, *crashes)
 	}
-	return 0
-}
-
-// runWorker is the main function of the processes that are killed. Only package crash starts them.
-func runWorker() int {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
-	if err := crash.RunWorker(ctx, os.Stdin, os.Stdout); err != nil {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "demo:", err)
 		return 1
 	}
@@ -72,15 +65,12 @@ func runDemo(ctx context.Context, relay string, duration time.Duration, keep, cr
 	if err != nil {
 		return err
 	}
-	databaseURL, amqpURL := os.Getenv("DATABASE_URL"), os.Getenv("AMQP_URL")
 	if crashes {
-		return crash.Run(ctx, crash.Options{
-			Relay: relay, Worker: self, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 10 * time.Second, Out: os.Stdout,
-		})
+		return crash.Run(ctx, crash.Options{Relay: relay, Worker: self, Window: 10 * time.Second, Out: os.Stdout})
 	}
 	err = orders.Run(ctx, orders.Options{
-		Relay: relay, DatabaseURL: databaseURL, AMQPURL: amqpURL, Duration: duration, Keep: keep, Out: os.Stdout,
-		CatchUpTimeout: 15 * time.Second,
+		Relay: relay, DatabaseURL: os.Getenv("DATABASE_URL"), AMQPURL: os.Getenv("AMQP_URL"),
+		Duration: duration, Keep: keep, Out: os.Stdout, CatchUpTimeout: 15 * time.Second,
 	})
 	if err == nil && ctx.Err() == nil {
 		fmt.Print(nextSteps)

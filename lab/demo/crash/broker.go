@@ -2,35 +2,29 @@ package crash
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
-// broker is a connection to RabbitMQ that publishes to one exchange. Several goroutines may publish at the same time.
+// broker is a worker's connection to RabbitMQ that publishes to one exchange. Several goroutines may publish at the same time.
 type broker struct {
-	conn     *amqp.Connection
 	channel  *amqp.Channel
 	exchange string
 }
 
 func dialBroker(url, exchange string) (*broker, error) {
-	conn, err := amqp.DialConfig(url, amqp.Config{
-		Dial:       amqp.DefaultDial(10 * time.Second),
-		Heartbeat:  10 * time.Second,
-		Properties: amqp.Table{"connection_name": "outbox-relay demo crash"},
-	})
+	conn, err := amqp.Dial(url)
 	if err != nil {
-		return nil, fmt.Errorf("connecting to RabbitMQ (AMQP_URL): %w", err)
+		return nil, fmt.Errorf("connecting to RabbitMQ: %w", err)
 	}
-	b := &broker{conn: conn, exchange: exchange}
+	b := &broker{exchange: exchange}
 	if b.channel, err = conn.Channel(); err == nil {
 		err = b.channel.Confirm(false)
 	}
 	if err != nil {
-		b.close()
 		return nil, fmt.Errorf("opening a channel to RabbitMQ: %w", err)
 	}
 	return b, nil
@@ -42,7 +36,7 @@ func (b *broker) publish(ctx context.Context, id, number string) error {
 	if err != nil {
 		return err
 	}
-	return waitForConfirms(ctx, confirm)
+	return kit.AwaitConfirms(ctx, confirm)
 }
 
 // send publishes a message without waiting for the confirm.
@@ -56,14 +50,3 @@ func (b *broker) send(ctx context.Context, id, number string) (*amqp.DeferredCon
 	}
 	return confirm, nil
 }
-
-func waitForConfirms(ctx context.Context, confirms ...*amqp.DeferredConfirmation) error {
-	for _, confirm := range confirms {
-		if confirmed, err := confirm.WaitContext(ctx); err != nil || !confirmed {
-			return errors.Join(errors.New("RabbitMQ has not confirmed a message"), err)
-		}
-	}
-	return nil
-}
-
-func (b *broker) close() { _ = b.conn.CloseDeadline(time.Now().Add(time.Second)) } // ignore the error of a connection that is already closed

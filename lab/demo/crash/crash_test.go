@@ -3,10 +3,7 @@ package crash
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,10 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"go.uber.org/goleak"
 
-	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/lab/build"
 )
 
@@ -64,45 +59,7 @@ func (s *screen) Write(p []byte) (int, error) {
 	return s.text.Write(p)
 }
 
-// as creates a role for the test, and returns the URL of the database with this role.
-func as(t *testing.T, databaseURL, attributes string) string {
-	t.Helper()
-	u, err := url.Parse(databaseURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	name := "crash_test_" + strings.ToLower(rand.Text()[:8])
-	execute := func(statement string) {
-		conn, err := pgx.Connect(context.Background(), databaseURL)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = conn.Exec(context.Background(), statement)
-		if err = errors.Join(err, conn.Close(context.Background())); err != nil {
-			t.Error(err)
-		}
-	}
-	execute("create role " + name + " login password '" + name + "' " + attributes)
-	t.Cleanup(func() { execute("drop role " + name) })
-	u.User = url.UserPassword(name, name)
-	return u.String()
-}
-
-func TestServersThatAreNotForTheLaboratory(t *testing.T) {
-	databaseURL := as(t, stacktest.NewDatabase(t), "nocreatedb")
-	for _, o := range []Options{
-		{AMQPURL: "amqps://localhost/"},
-		{DatabaseURL: databaseURL, AMQPURL: stacktest.SharedAMQP(t)},
-	} {
-		o.Relay, o.Worker, o.Out = outboxRelay, workerProgram, t.Output()
-		if err := Run(t.Context(), o); !errors.Is(err, ErrNotHere) {
-			t.Errorf("the error is: %v", err)
-		}
-	}
-}
-
-// Three laboratories run at the same time: one with its own PostgreSQL, one on a shared server with a role of few privileges, and one that
-// is stopped while it kills processes.
+// Two laboratories run at the same time. One is stopped while it kills processes.
 func TestEveryCellIsAsPredictedAndNothingIsLeft(t *testing.T) {
 	tmp := t.TempDir()
 	for _, dir := range []string{tmp, filepath.Dir(tmp)} {
@@ -111,26 +68,19 @@ func TestEveryCellIsAsPredictedAndNothingIsLeft(t *testing.T) {
 		}
 	}
 	t.Setenv("TMPDIR", tmp)
-	databaseURL, amqpURL := stacktest.NewDatabase(t), stacktest.NewVhost(t)
 	stopping, stop := context.WithCancel(t.Context())
 	defer stop()
-	experiment := func(ctx context.Context, databaseURL string, s *screen) func() error {
+	experiment := func(ctx context.Context, s *screen) func() error {
 		done := make(chan error, 1)
 		go func() {
-			done <- Run(ctx, Options{
-				Relay: outboxRelay, Worker: workerProgram, DatabaseURL: databaseURL, AMQPURL: amqpURL, Window: 2 * time.Second, Out: s,
-			})
+			done <- Run(ctx, Options{Relay: outboxRelay, Worker: workerProgram, Window: 2 * time.Second, Out: s})
 		}()
 		return func() error { return <-done }
 	}
-	var own, shared, stopped screen
+	var own, stopped screen
 	stopped.onKill = stop
-	ends := []func() error{
-		experiment(t.Context(), "", &own),
-		experiment(t.Context(), as(t, databaseURL, "createdb"), &shared),
-		experiment(stopping, databaseURL, &stopped),
-	}
-	for i, s := range []*screen{&own, &shared, &stopped} {
+	ends := []func() error{experiment(t.Context(), &own), experiment(stopping, &stopped)}
+	for i, s := range []*screen{&own, &stopped} {
 		if err := ends[i](); err != nil {
 			t.Error(err)
 		}
@@ -139,10 +89,9 @@ func TestEveryCellIsAsPredictedAndNothingIsLeft(t *testing.T) {
 
 	for s, wants := range map[*screen][]string{
 		&own:     {documentedTable(t), "outbox, log tailed   ", "Every cell is as predicted."},
-		&shared:  {"Tailing the log is left out", "outbox, notified   ", "Every cell is as predicted."},
 		&stopped: {"Asked to stop."},
 	} {
-		for _, want := range append(wants, "Stopped. No process, file or database of the laboratory is left.") {
+		for _, want := range append(wants, "Stopped. No process, file or table of the demo is left.") {
 			if !strings.Contains(s.text.String(), want) {
 				t.Errorf("not shown: %s", want)
 			}
@@ -155,22 +104,6 @@ func TestEveryCellIsAsPredictedAndNothingIsLeft(t *testing.T) {
 	for _, link := range links {
 		if program, _ := os.Readlink(link); program == outboxRelay || program == workerProgram {
 			t.Errorf("a process is left: %s", link)
-		}
-	}
-	conn, err := pgx.Connect(t.Context(), databaseURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close(context.Background()) }()
-	var databases int
-	err = conn.QueryRow(t.Context(), `select count(*) from pg_database where datname like 'outbox\_demo\_%'`).Scan(&databases)
-	if err != nil || databases > 0 {
-		t.Errorf("%d databases are left, %v", databases, err)
-	}
-	if os.Getenv("OUTBOX_TEST_RABBITMQCTL") != "" {
-		vhost := amqpURL[strings.LastIndex(amqpURL, "/")+1:]
-		if left := stacktest.Rabbitmqctl(t, "list_exchanges", "-p", vhost, "name"); strings.Contains(left, "outbox_demo_") {
-			t.Errorf("exchanges are left:\n%s", left)
 		}
 	}
 }

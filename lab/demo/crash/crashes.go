@@ -5,54 +5,52 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // runCrashPoints runs all crash points of the scheme, one after another, and returns the figures for each.
 func (s *experiment) runCrashPoints(ctx context.Context) (map[point]figures, error) {
+	var err error
+	if s.scheme == tailed {
+		s.markProxy, err = stack.NewProxy(s.databaseURL)
+	} else {
+		s.markProxy, err = stack.NewProxy(s.servers.AMQPURL)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer s.markProxy.Close()
 	if err := s.startRelayBehindProxy(ctx); err != nil {
 		return nil, err
 	}
 	left := map[point]figures{}
 	for _, p := range points {
-		var err error
 		if left[p], err = s.runCrashPoint(ctx, p); err != nil {
 			return nil, fmt.Errorf("%s, %s: %w", s.scheme, p, err)
 		}
 	}
-	return left, s.stopRelay()
+	if s.relay == nil {
+		return left, nil
+	}
+	return left, s.relay.Stop()
 }
 
 // startRelayBehindProxy starts the relay process of the scheme. Its connection leads through a proxy, which can prevent it from marking
 // events as sent: outbox-relay and the poller mark an event after RabbitMQ's confirm, and the tailer by sending its position in the log to
 // PostgreSQL.
-func (s *experiment) startRelayBehindProxy(ctx context.Context) (err error) {
-	databaseURL, amqpURL := s.databaseURL, s.amqpURL
-	switch s.scheme {
-	case polled, notified:
-		if s.markProxy == nil {
-			s.markProxy, err = newProxy(s.amqpURL, true)
-		}
-		if err == nil {
-			amqpURL = s.markProxy.url
-		}
-	case tailed:
-		if s.markProxy == nil {
-			s.markProxy, err = newProxy(s.databaseURL, false)
-		}
-		if err == nil {
-			databaseURL = s.markProxy.url
-		}
+func (s *experiment) startRelayBehindProxy(ctx context.Context) error {
+	if s.scheme == tailed {
+		return s.startRelay(ctx, s.markProxy.URL, s.servers.AMQPURL)
 	}
-	if err != nil {
-		return err
-	}
-	return s.startRelay(ctx, databaseURL, amqpURL)
+	return s.startRelay(ctx, s.databaseURL, s.markProxy.URL)
 }
 
 // runCrashPoint sends the orders of two customers, kills a process at the crash point, and starts it again. The customers then react to the
 // missing answer. When no more messages are expected, it counts orders, messages and effects.
 func (s *experiment) runCrashPoint(ctx context.Context, p point) (figures, error) {
-	numbers := [customers]string{program: s.number(p, "program"), person: s.number(p, "person")}
+	numbers := [customers]string{program: string(p) + ", program", person: string(p) + ", person"}
 	var answered bool
 	var err error
 	switch {
@@ -82,10 +80,6 @@ func (s *experiment) runCrashPoint(ctx context.Context, p point) (figures, error
 	return s.count(ctx, numbers)
 }
 
-func (s *experiment) number(p point, customer string) string {
-	return fmt.Sprintf("%s, %s", p, customer)
-}
-
 // order sends orders, and waits until all are answered.
 func (s *experiment) order(ctx context.Context, numbers ...string) error {
 	return s.send(ctx, noCrash, numbers)
@@ -103,21 +97,9 @@ func (s *experiment) orderIfMissing(ctx context.Context, number string) error {
 
 // send sends orders, and waits until all are answered, or until the service has stopped at the crash point for each of them.
 func (s *experiment) send(ctx context.Context, crash point, numbers []string) error {
-	var answers []<-chan reply
 	for _, number := range numbers {
-		answer, err := s.service.order(number, crash)
-		if err != nil {
+		if err := s.service.call(ctx, "Take", Order{number, crash}, new(time.Time)); err != nil {
 			return err
-		}
-		answers = append(answers, answer)
-	}
-	for _, answer := range answers {
-		r, err := waitFor(ctx, answer)
-		if err != nil {
-			return err
-		}
-		if r.Stopped != (crash != noCrash) {
-			return errors.New("the service went on where it was to stand still")
 		}
 	}
 	return nil
@@ -156,25 +138,32 @@ func (s *experiment) killRelay(ctx context.Context, numbers []string) error {
 	if err := s.relay.Freeze(); err != nil { // so that it finds both events at the same time
 		return err
 	}
-	s.markProxy.hold()
+	if s.scheme == tailed {
+		s.markProxy.StallOneWay(stack.ToServer)
+	} else {
+		s.markProxy.StallOneWay(stack.ToClient)
+	}
 	if err := s.order(ctx, numbers...); err != nil {
 		return err
 	}
 	if err := s.relay.Thaw(); err != nil {
 		return err
 	}
-	if err := s.consumer.waitFor(ctx, numbers...); err != nil {
+	if err := s.awaitDelivery(ctx, numbers); err != nil {
 		return err
 	}
 	s.report.printKill(s, s.relay.PID(), "relay", beforeMark)
 	s.relay.Kill()
-	s.markProxy.drop()
+	s.markProxy.Cut() // so that the data that it has held back is lost
+	if err := s.markProxy.Resume(); err != nil {
+		return err
+	}
 	return s.startRelayBehindProxy(ctx)
 }
 
 // waitUntilIdle waits until all events have been published, and all messages have been consumed.
 func (s *experiment) waitUntilIdle(ctx context.Context) error {
-	var sent string
+	sent := "select true"
 	switch s.scheme {
 	case polled, notified:
 		sent = "select not exists (select from outbox.events where status <> 'PUBLISHED')"
@@ -184,27 +173,13 @@ func (s *experiment) waitUntilIdle(ctx context.Context) error {
 			return err
 		}
 		sent = "select confirmed_flush_lsn >= '" + end + "' from pg_replication_slots where slot_name = '" + slotName + "'"
-	default:
-		return s.consumer.drain(ctx)
 	}
-	deadline := time.Now().Add(stepTimeout)
-	for {
-		var done bool
-		if err := s.db.QueryRow(ctx, sent).Scan(&done); err != nil {
-			return err
-		}
-		if done {
-			return s.consumer.drain(ctx)
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("events still wait after %s", stepTimeout)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(20 * time.Millisecond):
-		}
+	var done bool
+	var err error
+	if !kit.WaitFor(ctx, stepTimeout, func() bool { err = s.db.QueryRow(ctx, sent).Scan(&done); return done }) {
+		return errors.Join(fmt.Errorf("events still wait after %s", stepTimeout), err)
 	}
+	return s.consumer.Drain(ctx, stepTimeout)
 }
 
 func (s *experiment) count(ctx context.Context, numbers [customers]string) (figures, error) {
@@ -218,7 +193,7 @@ func (s *experiment) count(ctx context.Context, numbers [customers]string) (figu
 		if err != nil {
 			return f, err
 		}
-		f.deliveries[i] = s.consumer.delivery(number).count
+		f.deliveries[i] = len(s.arrivalsOf(number))
 	}
 	return f, nil
 }

@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // pause is the average pause between two orders while the latency is measured.
@@ -16,7 +19,7 @@ const pause = 100 * time.Millisecond
 
 // cost contains the measured costs of a scheme.
 type cost struct {
-	latencies  []time.Duration // from just before COMMIT until the message arrives, in ascending order
+	latencies  []time.Duration // from just before COMMIT until the message arrives
 	statements float64         // per minute while there are no orders; NaN if not counted
 }
 
@@ -25,14 +28,14 @@ func (l *lab) measure(ctx context.Context) (map[*experiment]*cost, error) {
 	costs := map[*experiment]*cost{}
 	for _, s := range l.experiments {
 		costs[s] = &cost{statements: math.NaN()}
-		if err := s.startRelay(ctx, s.databaseURL, s.amqpURL); err != nil {
+		if err := s.startRelay(ctx, s.databaseURL, l.servers.AMQPURL); err != nil {
 			return nil, err
 		}
 	}
-	if l.statementsCounted {
-		if err := l.measureIdle(ctx, costs); err != nil {
-			return nil, err
-		}
+	if err := kit.Exec(ctx, l.servers.DatabaseURL, "create extension pg_stat_statements"); err != nil {
+		l.report.printf("Idle load is left out, because it needs pg_stat_statements: %v", err)
+	} else if err := l.measureIdle(ctx, costs); err != nil {
+		return nil, err
 	}
 	l.report.printf("Ordering for %s, about ten times a second, by every scheme at the same time ...", l.Window)
 	g, ctx := errgroup.WithContext(ctx)
@@ -48,7 +51,7 @@ func (l *lab) measure(ctx context.Context) (map[*experiment]*cost, error) {
 func (l *lab) measureIdle(ctx context.Context, costs map[*experiment]*cost) error {
 	const quietTime = 8 * time.Second // outbox-relay is idle six to seven seconds after its start
 	l.report.printf("Nobody orders for %s ...", quietTime+l.Window)
-	if err := sleep(ctx, quietTime); err != nil {
+	if err := kit.Sleep(ctx, quietTime); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -56,7 +59,7 @@ func (l *lab) measureIdle(ctx context.Context, costs map[*experiment]*cost) erro
 	if err != nil {
 		return err
 	}
-	if err := sleep(ctx, l.Window); err != nil {
+	if err := kit.Sleep(ctx, l.Window); err != nil {
 		return err
 	}
 	after, err := l.statements(ctx)
@@ -70,79 +73,32 @@ func (l *lab) measureIdle(ctx context.Context, costs map[*experiment]*cost) erro
 	return nil
 }
 
-// enableCounting reports whether the number of statements can be read from pg_stat_statements.
-func (l *lab) enableCounting(ctx context.Context) bool {
-	_, err := l.counterExperiment().db.Exec(ctx, "create extension pg_stat_statements")
-	if err == nil {
-		_, err = l.statements(ctx) // fails if the module is not loaded
-	}
-	return err == nil
+// statements returns the total number of executed statements for each database. The experiments' own pools run none while they are idle.
+func (l *lab) statements(ctx context.Context) (counts map[string]float64, err error) {
+	err = kit.WithConn(ctx, l.servers.DatabaseURL, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `select json_object_agg(datname, calls) from (
+			select datname, sum(calls) as calls from pg_stat_statements s join pg_database d on d.oid = s.dbid group by datname) sums`).Scan(&counts)
+	})
+	return counts, err
 }
 
-// counterExperiment returns the experiment whose database has the extension. Its scheme has no relay, so that the queries of the laboratory
-// are not counted for a relay.
-func (l *lab) counterExperiment() *experiment { return l.experiments[0] }
-
-// statements returns the total number of executed statements for each database.
-func (l *lab) statements(ctx context.Context) (map[string]float64, error) {
-	rows, err := l.counterExperiment().db.Query(ctx,
-		"select datname, sum(calls)::float8 from pg_stat_statements s join pg_database d on d.oid = s.dbid "+
-			"where query not like '%pg_stat_statements%' group by datname")
-	if err != nil {
-		return nil, fmt.Errorf("counting statements: %w", err)
-	}
-	statementsCounted := map[string]float64{}
-	var name string
-	var n float64
-	for rows.Next() {
-		if err := rows.Scan(&name, &n); err != nil {
-			return nil, err
-		}
-		statementsCounted[name] = n
-	}
-	return statementsCounted, rows.Err()
-}
-
-// latencies sends orders for the given time, and returns the latency of each in ascending order.
+// latencies sends orders for the given time, and returns the latency of each.
 func (s *experiment) latencies(ctx context.Context, length time.Duration) ([]time.Duration, error) {
-	sent := map[string]time.Time{}
+	var sent []time.Time
 	var numbers []string
-	for until := time.Now().Add(length); time.Now().Before(until); {
-		number := fmt.Sprintf("measured %d", len(numbers))
-		answer, err := s.service.order(number, noCrash)
-		if err != nil {
+	for until := time.Now().Add(length); time.Now().Before(until); _ = kit.Sleep(ctx, rand.N(2*pause)) {
+		number, at := fmt.Sprintf("measured %d", len(numbers)), new(time.Time)
+		if err := s.service.call(ctx, "Take", Order{number, noCrash}, at); err != nil {
 			return nil, err
 		}
-		r, err := waitFor(ctx, answer)
-		if err != nil {
-			return nil, err
-		}
-		sent[number], numbers = r.Sent, append(numbers, number)
-		if err := sleep(ctx, rand.N(2*pause)); err != nil {
-			return nil, err
-		}
+		sent, numbers = append(sent, *at), append(numbers, number)
 	}
-	if err := s.consumer.waitFor(ctx, numbers...); err != nil {
+	if err := s.awaitDelivery(ctx, numbers); err != nil {
 		return nil, err
 	}
 	var took []time.Duration
-	for _, number := range numbers {
-		took = append(took, s.consumer.delivery(number).first.Sub(sent[number]))
+	for i, number := range numbers {
+		took = append(took, s.arrivalsOf(number)[0].Sub(sent[i]))
 	}
-	slices.Sort(took)
 	return took, nil
-}
-
-// percentile returns a percentile by the nearest-rank method. sorted must not be empty.
-func percentile(sorted []time.Duration, p float64) time.Duration {
-	return sorted[max(0, int(math.Ceil(p*float64(len(sorted))))-1)]
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -3,29 +3,20 @@ package crash
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // runPoller is a simple relay as in many tutorials. At a fixed interval it selects events in a transaction, publishes them, and then marks
 // them as PUBLISHED in the same transaction.
-func runPoller(ctx context.Context, p workerConfig, b *broker, replies *replies) error {
-	conn, err := pgx.Connect(ctx, p.DatabaseURL)
-	if err != nil {
-		return fmt.Errorf("connecting to PostgreSQL: %w", err)
-	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	replies.send(reply{})
-	for {
-		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return publishPending(ctx, tx, b) })
-		if ctx.Err() != nil {
-			return nil
-		} else if err != nil {
+func runPoller(ctx context.Context, conn *pgx.Conn, b *broker, interval time.Duration) error {
+	for ; ; time.Sleep(interval) {
+		if err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return publishPending(ctx, tx, b) }); err != nil {
 			return fmt.Errorf("polling: %w", err)
-		}
-		if sleep(ctx, p.Interval) != nil {
-			return nil
 		}
 	}
 }
@@ -50,7 +41,7 @@ func publishPending(ctx context.Context, tx pgx.Tx, b *broker) error {
 		}
 		ids, confirms = append(ids, e.ID), append(confirms, confirm)
 	}
-	if err := waitForConfirms(ctx, confirms...); err != nil {
+	if err := kit.AwaitConfirms(ctx, confirms...); err != nil {
 		return err
 	}
 	_, err = tx.Exec(ctx, `update outbox.events set status = 'PUBLISHED', published_at = now()

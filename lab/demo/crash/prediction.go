@@ -42,49 +42,25 @@ var predictions = map[scheme]map[point]prediction{
 			"The message went first, so the commit was still to come: this is the same gap.",
 		},
 	},
-	polled: {
-		noCrash: {figures{one, one, one, one, one}, "One transaction wrote both; the relay found the event when it looked."},
-		betweenWrites: {
-			figures{one, one, one, one, one},
-			"The transaction died with its service and left nothing. The repeat made a new one.",
-		},
-		afterCommit: {
-			figures{one, one, one, one, one},
-			"The event was committed with its order. The next relay found it in the table.",
-		},
-		beforeMark: {
-			figures{one, one, two, two, one},
-			"Nobody had marked the event, so the next relay sent it again: same id, and the inbox knew it.",
-		},
-	},
-	notified: {
-		noCrash: {figures{one, one, one, one, one}, "One transaction wrote both; its commit woke the relay."},
-		betweenWrites: {
-			figures{one, one, one, one, one},
-			"The transaction died with its service and left nothing. The repeat made a new one.",
-		},
-		afterCommit: {
-			figures{one, one, one, one, one},
-			"The wake-up died with the relay. It was a hint: the next relay found the event in the table.",
-		},
-		beforeMark: {
-			figures{one, one, two, two, one},
-			"Nobody had marked the event, so the next relay sent it again: same id, and the inbox knew it.",
-		},
-	},
-	tailed: {
-		noCrash: {figures{one, one, one, one, one}, "One transaction wrote both; the log's reader was handed the event."},
-		betweenWrites: {
-			figures{one, one, one, one, one},
-			"The transaction died with its service: the log never told of it. The repeat made a new one.",
-		},
-		afterCommit: {
-			figures{one, one, one, one, one},
-			"The event lies in the log behind the confirmed position. The next reader began there.",
-		},
-		beforeMark: {
-			figures{one, one, two, two, one},
-			"The position was not confirmed, so the log was read from the old one: same id, and the inbox knew it.",
-		},
-	},
+	polled: outboxPredictions("One transaction wrote both; the relay found the event when it looked.",
+		diedWithItsService, "The event was committed with its order. The next relay found it in the table.", notMarked),
+	notified: outboxPredictions("One transaction wrote both; its commit woke the relay.",
+		diedWithItsService, "The wake-up died with the relay. It was a hint: the next relay found the event in the table.", notMarked),
+	tailed: outboxPredictions("One transaction wrote both; the log's reader was handed the event.",
+		"The transaction died with its service: the log never told of it. The repeat made a new one.",
+		"The event lies in the log behind the confirmed position. The next reader began there.",
+		"The position was not confirmed, so the log was read from the old one: same id, and the inbox knew it."),
+}
+
+const (
+	diedWithItsService = "The transaction died with its service and left nothing. The repeat made a new one."
+	notMarked          = "Nobody had marked the event, so the next relay sent it again: same id, and the inbox knew it."
+)
+
+// outboxPredictions returns the figures that all schemes with an outbox have in common, with an explanation for each crash point.
+func outboxPredictions(ifNoCrash, ifBetweenWrites, ifAfterCommit, ifBeforeMark string) map[point]prediction {
+	once, twice := figures{one, one, one, one, one}, figures{one, one, two, two, one}
+	return map[point]prediction{
+		noCrash: {once, ifNoCrash}, betweenWrites: {once, ifBetweenWrites}, afterCommit: {once, ifAfterCommit}, beforeMark: {twice, ifBeforeMark},
+	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // report prints the output of the laboratory. Its methods may be called by any goroutine.
@@ -84,8 +86,8 @@ func (r *report) costs(experiments []*experiment, costs map[*experiment]*cost) {
 		if !math.IsNaN(c.statements) {
 			statements = fmt.Sprintf("%.0f", c.statements)
 		}
-		fmt.Fprintf(&b, "  %-30s %12s %12s        %12s\n", s.label(), milliseconds(percentile(c.latencies, 0.5)),
-			milliseconds(percentile(c.latencies, 0.99)), statements)
+		fmt.Fprintf(&b, "  %-30s %9.1f ms %9.1f ms        %12s\n", s.label(), kit.Milliseconds(kit.Percentile(c.latencies, 50)),
+			kit.Milliseconds(kit.Percentile(c.latencies, 99)), statements)
 	}
 	b.WriteString(`  * its message may come before the COMMIT; then the consumer finds no order
 
@@ -103,8 +105,4 @@ func (s *experiment) label() string {
 		return string(s.scheme) + " *"
 	}
 	return string(s.scheme)
-}
-
-func milliseconds(d time.Duration) string {
-	return fmt.Sprintf("%.1f ms", float64(d)/float64(time.Millisecond))
 }

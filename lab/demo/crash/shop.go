@@ -2,7 +2,6 @@ package crash
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -18,44 +17,34 @@ const (
 	payload   = `{"total": 99}`
 )
 
-// shop saves orders in the way of its scheme. It runs in a worker process with the role service.
+// shop saves orders in the way of its scheme. It runs in a worker process.
 type shop struct {
-	pool *pgxpool.Pool
-	// take saves an order and its message. After each step it calls at with the crash points that this step stands for. sent is the time of
-	// the COMMIT.
-	take func(ctx context.Context, number string, at func(...point)) (sent time.Time, err error)
+	scheme scheme
+	pool   *pgxpool.Pool
+	broker *broker
 }
 
-func openShop(ctx context.Context, p workerConfig, b *broker) (*shop, error) {
-	pool, err := pgxpool.New(ctx, p.DatabaseURL)
-	if err != nil {
-		return nil, fmt.Errorf("preparing the shop's connections to PostgreSQL: %w", err)
-	}
-	s := &shop{pool: pool}
-	switch p.Scheme {
+// take saves an order and its message. After each step it calls at with the crash points that this step stands for. sent is the time of the
+// COMMIT.
+func (s *shop) take(ctx context.Context, number string, at func(...point)) (sent time.Time, err error) {
+	switch s.scheme {
 	case databaseFirst:
-		s.take = func(ctx context.Context, number string, at func(...point)) (sent time.Time, err error) {
-			return s.databaseFirst(ctx, b, number, at)
-		}
+		return s.databaseFirst(ctx, number, at)
 	case messageFirst:
-		s.take = func(ctx context.Context, number string, at func(...point)) (sent time.Time, err error) {
-			return s.messageFirst(ctx, b, number, at)
-		}
-	default:
-		s.take = s.outbox
+		return s.messageFirst(ctx, number, at)
 	}
-	return s, nil
+	return s.outbox(ctx, number, at)
 }
 
 // databaseFirst saves the order, and then publishes the message. If the order already exists, it publishes the message again, because it
 // can't know whether the first message was sent.
-func (s *shop) databaseFirst(ctx context.Context, b *broker, number string, at func(...point)) (sent time.Time, err error) {
+func (s *shop) databaseFirst(ctx context.Context, number string, at func(...point)) (sent time.Time, err error) {
 	sent = time.Now()
 	if err := s.save(ctx, number); err != nil {
 		return sent, err
 	}
 	at(betweenWrites, afterCommit)
-	if err := b.publish(ctx, uuid.NewString(), number); err != nil {
+	if err := s.broker.publish(ctx, uuid.NewString(), number); err != nil {
 		return sent, err
 	}
 	at(beforeMark)
@@ -63,8 +52,8 @@ func (s *shop) databaseFirst(ctx context.Context, b *broker, number string, at f
 }
 
 // messageFirst publishes the message, and then saves the order.
-func (s *shop) messageFirst(ctx context.Context, b *broker, number string, at func(...point)) (sent time.Time, err error) {
-	if err := b.publish(ctx, uuid.NewString(), number); err != nil {
+func (s *shop) messageFirst(ctx context.Context, number string, at func(...point)) (sent time.Time, err error) {
+	if err := s.broker.publish(ctx, uuid.NewString(), number); err != nil {
 		return sent, err
 	}
 	at(betweenWrites, beforeMark)

@@ -17,20 +17,11 @@ const slotName = "outbox_lab"
 // runTailer reads events from PostgreSQL's write-ahead log by logical replication, and publishes them one after another. It marks events as
 // sent by confirming its position in the log to the server, which keeps the log from there on.
 // https://www.postgresql.org/docs/current/protocol-logical-replication.html
-func runTailer(ctx context.Context, p workerConfig, b *broker, replies *replies) error {
-	conn, err := connectToLog(ctx, p.DatabaseURL)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	replies.send(reply{})
-
+func runTailer(ctx context.Context, conn *pgconn.PgConn, b *broker) error {
 	t := logReader{broker: b, relations: map[uint32]*pglogrepl.RelationMessage{}}
 	for {
 		message, err := conn.ReceiveMessage(ctx)
-		if ctx.Err() != nil {
-			return nil
-		} else if err != nil {
+		if err != nil {
 			return fmt.Errorf("reading the log: %w", err)
 		}
 		data, ok := message.(*pgproto3.CopyData)
@@ -73,11 +64,7 @@ func connectToLog(ctx context.Context, databaseURL string) (*pgconn.PgConn, erro
 		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "55006" { // object_in_use
 			return nil, fmt.Errorf("starting to read the log: %w", err)
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(20 * time.Millisecond):
-		}
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 

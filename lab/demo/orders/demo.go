@@ -15,8 +15,12 @@ import (
 	"strings"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/lab/child"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // Options are the options of Run.
@@ -31,43 +35,22 @@ type Options struct {
 	CatchUpTimeout time.Duration // how long to wait for the scan, and for events after the last COMMIT
 }
 
-// errMismatch means that events are missing or invented. Run returns it even if ctx is done.
-var errMismatch = errors.New("what was consumed is not what was committed")
-
-// Run runs the demo, and removes everything at the end. It returns nil if ctx is done early.
+// Run runs the demo, and removes everything at the end. If ctx is done early, the only error is that events are missing or invented.
 func Run(ctx context.Context, o Options) error {
 	d := &demo{Options: o, ledger: newLedger(), report: report{out: o.Out}}
-	runCtx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	d.fail = fail
-
-	err := d.run(runCtx)
-	fmt.Fprintln(o.Out)
-	if ctx.Err() != nil {
-		fmt.Fprintln(o.Out, "Asked to stop.")
-		if !errors.Is(err, errMismatch) {
-			err = nil
-		}
-	} else if cause := context.Cause(runCtx); cause != nil {
-		err = cause // err is only a consequence of cause
-	}
-	if left := d.tearDown(); left != nil {
-		return errors.Join(err, left)
-	}
-	fmt.Fprintln(o.Out, "Stopped. No process, file or table of the demo is left.")
-	return err
+	err := kit.RunDemo(ctx, o.Out, d.run)
+	return errors.Join(d.mismatch, err)
 }
 
 // demo is a run of the demo.
 type demo struct {
 	Options
+	*kit.Demo
 	endpoints endpoints
 	ledger    *ledger
 	report    report
 	relay     *child.Relay
-	consumer  *consumer
-	fail      func(cause error)
-	cleanups  []func() error // called in reverse order at the end
+	mismatch  error // set if events are missing or invented
 }
 
 // endpoints contains the URLs of the servers, and the names of the schemas, exchange and queue that the demo creates.
@@ -80,8 +63,9 @@ type endpoints struct {
 }
 
 // run starts the shop, the consumer and the relay, and prints what happens.
-func (d *demo) run(ctx context.Context) error {
-	d.report.printTitle()
+func (d *demo) run(ctx context.Context, run *kit.Demo) error {
+	d.Demo = run
+	d.report.printf("outbox-relay demo: an order and its message, both or neither\n")
 	servers, err := d.servers(ctx)
 	if err != nil {
 		return err
@@ -90,44 +74,49 @@ func (d *demo) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.cleanups = append(d.cleanups, shop.close)
-	d.consumer, err = startConsumer(d.endpoints, d.ledger, d.fail)
+	d.Defer(shop.close)
+	consumer, err := d.Consume(d.endpoints.amqpURL, d.endpoints.exchange, d.endpoints.queue, func(m *amqp.Delivery) error {
+		d.ledger.received(time.Now(), m.MessageId, m.Type, m.CorrelationId)
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	d.cleanups = append(d.cleanups, d.consumer.close)
-	d.relay, err = child.StartRelay(d.Relay, servers.Dir, d.fail, "DATABASE_URL="+d.endpoints.databaseURL,
+	d.relay, err = child.StartRelay(d.Relay, servers.Dir, "relay", d.Fail, "DATABASE_URL="+d.endpoints.databaseURL,
 		"AMQP_URL="+d.endpoints.amqpURL, "OUTBOX_SCHEMA="+d.endpoints.outbox, "OUTBOX_EXCHANGE="+d.endpoints.exchange)
 	if err != nil {
 		return err
 	}
-	d.cleanups = append(d.cleanups, d.relay.Stop)
-	if err := d.relay.WaitUntilReady(ctx); err != nil {
+	d.Defer(d.relay.Stop)
+	if err := d.relay.WaitUntilReady(ctx, 1); err != nil {
 		return err
 	}
 
-	counters, err := readCounters(ctx, d.relay)
-	if err != nil {
-		return err
-	}
-	d.report.printSetup(d.endpoints, d.relay, counters)
+	d.report.printSetup(d.endpoints, d.relay)
 	if err := d.takeOrders(ctx, shop); err != nil {
 		return err
 	}
-	counters, err = d.catchUp(ctx)
-	if err != nil {
+	var metrics child.Metrics
+	kit.WaitFor(ctx, d.CatchUpTimeout, func() bool {
+		metrics, err = d.relay.Metrics()
+		t := d.ledger.tally()
+		return t.consumed == t.committed && metrics.Sum(publishedTotal) >= t.committed
+	})
+	if err := errors.Join(err, consumer.Drain(ctx, d.CatchUpTimeout), ctx.Err()); err != nil {
 		return err
 	}
 	missing, invented := d.ledger.compare()
-	d.report.printSummary(d.ledger, counters, missing, invented)
-	var mismatch error
+	d.report.printSummary(d.ledger, metrics, missing, invented)
 	if len(missing)+len(invented) > 0 {
-		mismatch = fmt.Errorf("%w: %d missing, %d invented", errMismatch, len(missing), len(invented))
+		d.mismatch = fmt.Errorf("what was consumed is not what was committed: %d missing, %d invented", len(missing), len(invented))
 	}
 	if d.Keep {
-		return errors.Join(mismatch, d.watchArrivals(ctx))
+		d.report.printInstructions(d.endpoints, d.Relay, d.relay)
+		for kit.Sleep(ctx, 200*time.Millisecond) == nil {
+			d.report.printArrivals(d.ledger.takeUnknownMessages())
+		}
 	}
-	return mismatch
+	return nil
 }
 
 // servers starts the servers that the user has not given, and chooses the names of schemas, exchange and queue.
@@ -141,7 +130,7 @@ func (d *demo) servers(ctx context.Context) (*stack.Stack, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.cleanups = append(d.cleanups, servers.Close)
+	d.Defer(servers.Close)
 	own := "outbox_demo_" + strings.ToLower(rand.Text()[:8])
 	if p.sharedDatabase {
 		p.outbox, p.shop = own, own+"_shop"
@@ -159,24 +148,19 @@ func (d *demo) servers(ctx context.Context) (*stack.Stack, error) {
 
 // takeOrders runs the phases of the shop one after another, and prints a line with figures every second.
 func (d *demo) takeOrders(ctx context.Context, shop *shop) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	began := time.Now()
 	for _, p := range phases {
-		d.report.printPhase(p)
+		d.report.printf("\n  %-8s  %s", p.name, p.text)
 		closed := make(chan error, 1)
 		go func() { closed <- d.runPhase(ctx, shop, p) }()
 		for open := true; open; {
 			select {
 			case <-tick.C:
-				counters, err := readCounters(ctx, d.relay)
-				if err != nil {
-					cancel()
-					return errors.Join(err, <-closed)
+				if metrics, err := d.relay.Metrics(); err == nil { // a busy machine may miss a line; if the relay has died, ctx is done soon
+					d.report.printRow(time.Since(began), d.ledger.tally(), metrics)
 				}
-				d.report.printRow(time.Since(began), d.ledger.tally(), counters)
 			case err := <-closed:
 				if err == nil {
 					err = ctx.Err() // takeOrders of the shop returns nil when ctx is done
@@ -222,47 +206,4 @@ func (d *demo) lostNotificationWarning() string {
 		}
 	}
 	return ""
-}
-
-// catchUp waits until all events have arrived, or until CatchUpTimeout is over.
-func (d *demo) catchUp(ctx context.Context) (counters, error) {
-	deadline := time.Now().Add(d.CatchUpTimeout)
-	for {
-		counters, err := readCounters(ctx, d.relay)
-		if err != nil {
-			return nil, err
-		}
-		t := d.ledger.tally()
-		if t.consumed == t.committed && counters.published() >= t.committed || time.Now().After(deadline) {
-			return counters, d.consumer.drain(ctx, d.CatchUpTimeout)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-}
-
-// watchArrivals prints the messages that do not come from the shop, until ctx is done.
-func (d *demo) watchArrivals(ctx context.Context) error {
-	d.report.printInstructions(d.endpoints, d.Relay, d.relay)
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			d.report.printArrivals(d.ledger.takeUnknownMessages())
-		}
-	}
-}
-
-func (d *demo) tearDown() error {
-	var failed []error
-	for i := len(d.cleanups) - 1; i >= 0; i-- {
-		failed = append(failed, d.cleanups[i]())
-	}
-	return errors.Join(failed...)
 }

@@ -45,7 +45,7 @@ type unknownMessage struct {
 // tally contains the current totals of the ledger.
 type tally struct {
 	committed, rolledBack, consumed, duplicates int
-	latencies                                   []time.Duration // since the previous tally, in ascending order
+	latencies                                   []time.Duration // since the previous tally
 }
 
 func newLedger() *ledger {
@@ -107,15 +107,14 @@ func (l *ledger) tally() tally {
 	defer l.mu.Unlock()
 	t := l.counts
 	t.latencies, l.recent = l.recent, nil
-	slices.Sort(t.latencies)
 	return t
 }
 
-// latencies returns the latencies of a phase in ascending order.
+// latencies returns the latencies of a phase.
 func (l *ledger) latencies(phase string) []time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Sorted(slices.Values(l.latenciesByPhase[phase]))
+	return slices.Clone(l.latenciesByPhase[phase])
 }
 
 // compare returns the ids of committed events that were not consumed, and descriptions of consumed events that were not committed.

@@ -31,7 +31,7 @@ func TestLedgerTellsWhatIsMissingAndWhatInvented(t *testing.T) {
 	missing, invented := l.compare()
 	var out bytes.Buffer
 	r := report{out: &out}
-	r.printSummary(l, counters{}, missing, invented)
+	r.printSummary(l, nil, missing, invented)
 	for _, want := range []string{
 		"MISSING, committed but not consumed: 1\n  " + lost.String(), "INVENTED, consumed but not committed: 3\n",
 		undone.String() + ", which was rolled back", `"` + unknown.String() + `", which nobody wrote`, `"no uuid", which`,
@@ -42,21 +42,6 @@ func TestLedgerTellsWhatIsMissingAndWhatInvented(t *testing.T) {
 	}
 	if strings.Contains(out.String(), "Nothing missing") {
 		t.Errorf("the summary claims that all is well:\n%s", out.String())
-	}
-}
-
-func TestPercentileIsTheNearestRank(t *testing.T) {
-	var hundred []time.Duration
-	for i := range 100 {
-		hundred = append(hundred, time.Duration(i+1))
-	}
-	for p, want := range map[float64]time.Duration{0.5: 50, 0.99: 99, 1: 100} {
-		if got := percentile(hundred, p); got != want {
-			t.Errorf("percentile %v of 1 to 100 is %d, want %d", p, got, want)
-		}
-	}
-	if percentile(nil, 0.5) != 0 || percentile(hundred[:1], 0.5) != 1 {
-		t.Error("of none or one value")
 	}
 }
 

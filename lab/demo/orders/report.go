@@ -3,15 +3,19 @@ package orders
 import (
 	"fmt"
 	"io"
-	"math"
 	"os/exec"
-	"strconv"
-	"strings"
 	"time"
+
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/lab/child"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
+
+const publishedTotal, wakeupsTotal = "outbox_published_total", "outbox_wakeups_total"
 
 // report prints the output of the demo. Only one goroutine may use it.
 type report struct {
@@ -20,10 +24,6 @@ type report struct {
 }
 
 func (r *report) printf(format string, args ...any) { fmt.Fprintf(r.out, format+"\n", args...) }
-
-func (r *report) printTitle() {
-	r.printf("outbox-relay demo: an order and its message, both or neither\n")
-}
 
 func (r *report) printStarting(p endpoints) {
 	if !p.sharedDatabase || !p.sharedBroker {
@@ -37,8 +37,7 @@ func (r *report) printStarting(p endpoints) {
 	}
 }
 
-func (r *report) printSetup(p endpoints, relay *child.Relay, c counters) {
-	r.wakeups = c.allWakeups()
+func (r *report) printSetup(p endpoints, relay *child.Relay) {
 	r.printf("outbox-relay run is up as process %d, %s/metrics", relay.PID(), relay.URL)
 	r.printf(`
   shop       one transaction, two inserts: the order, and the event that tells of it; one in %d is rolled back
@@ -53,8 +52,6 @@ func (r *report) printSetup(p endpoints, relay *child.Relay, c counters) {
 		rolledBackOneIn, p.shop, p.outbox, p.exchange, p.queue)
 }
 
-func (r *report) printPhase(p phase) { r.printf("\n  %-8s  %s", p.name, p.text) }
-
 // printWarning prints the relay's warning about lost notifications, which is "" if there was none.
 func (r *report) printWarning(line string) {
 	if line == "" {
@@ -64,38 +61,36 @@ func (r *report) printWarning(line string) {
 	r.printf("\n  The relay's log says so:\n  %s", line)
 }
 
-func (r *report) printRow(elapsed time.Duration, t tally, c counters) {
-	r.printf("  %6d s  %9s   %9s   %9s    %8s   %10s", int(elapsed.Seconds()), number(t.committed), number(c.published()), number(t.consumed),
-		number(c.allWakeups()-r.wakeups), milliseconds(percentile(t.latencies, 0.5)))
-	r.wakeups = c.allWakeups()
+func (r *report) printRow(elapsed time.Duration, t tally, m child.Metrics) {
+	r.printf("  %6d s  %9s   %9s   %9s    %8s   %10s", int(elapsed.Seconds()), number(t.committed), number(m.Sum(publishedTotal)),
+		number(t.consumed), number(m.Sum(wakeupsTotal)-r.wakeups), percentile(t.latencies, 50))
+	r.wakeups = m.Sum(wakeupsTotal)
 }
 
-func (r *report) printSummary(l *ledger, c counters, missing, invented []string) {
+func (r *report) printSummary(l *ledger, m child.Metrics, missing, invented []string) {
 	t := l.tally()
 	line := func(name string, n int, meaning string) { r.printf("  %-13s %9s   %s", name, number(n), meaning) }
 	r.printf("\nWhat was seen\n")
 	line("committed", t.committed, "orders, each with its event in the same transaction")
 	line("rolled back", t.rolledBack, "of which nothing is left, neither order nor event")
-	line("published", c.published(), "confirmed by RabbitMQ, then marked PUBLISHED")
+	line("published", m.Sum(publishedTotal), "confirmed by RabbitMQ, then marked PUBLISHED")
 	line("consumed", t.consumed, "different events")
 	line("duplicates", t.duplicates, "which a crash may cause: the same event once more, under the same id")
 
 	r.printf("\n  from COMMIT sent to consumed\n                       p50          p99          max")
 	for _, phase := range []string{calm, lost, burst} {
 		latencies := l.latencies(phase)
-		r.printf("  %-10s %12s %12s %12s", phase, milliseconds(percentile(latencies, 0.5)), milliseconds(percentile(latencies, 0.99)),
-			milliseconds(percentile(latencies, 1)))
+		r.printf("  %-10s %12s %12s %12s", phase, percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 100))
 	}
 
 	r.printf("\n  what woke the relay")
-	by := c.wakeups()
 	for _, reason := range []struct{ name, meaning string }{
 		{"notify", "the notification of a COMMIT"},
 		{"scan", "the fallback scan, which needs no notification"},
 		{"due", "the time of a retry or of a scheduled event"},
 		{"reconnect", "its LISTEN connection was opened: it looks, in case it missed something"},
 	} {
-		line(reason.name, by[reason.name], reason.meaning)
+		line(reason.name, m.Sum(wakeupsTotal+`{reason="`+reason.name+`"}`), reason.meaning)
 	}
 
 	if len(missing)+len(invented) == 0 {
@@ -106,12 +101,12 @@ func (r *report) printSummary(l *ledger, c counters, missing, invented []string)
 	r.printIDs("INVENTED, consumed but not committed", invented)
 }
 
-func (r *report) printIDs(printTitle string, ids []string) {
+func (r *report) printIDs(title string, ids []string) {
 	const limit = 20
 	if len(ids) == 0 {
 		return
 	}
-	r.printf("\n%s: %s", printTitle, number(len(ids)))
+	r.printf("\n%s: %s", title, number(len(ids)))
 	for _, id := range ids[:min(limit, len(ids))] {
 		r.printf("  %s", id)
 	}
@@ -165,30 +160,12 @@ func (r *report) printArrivals(all []unknownMessage) {
 	}
 }
 
-// percentile returns a percentile by the nearest-rank method, or 0 if there are no values.
-func percentile(sorted []time.Duration, p float64) time.Duration {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[max(0, int(math.Ceil(p*float64(len(sorted))))-1)]
-}
-
-func milliseconds(d time.Duration) string {
-	if d == 0 {
+func percentile(latencies []time.Duration, p float64) string {
+	if len(latencies) == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.2f ms", float64(d)/float64(time.Millisecond))
+	return fmt.Sprintf("%.2f ms", kit.Milliseconds(kit.Percentile(latencies, p)))
 }
 
 // number formats n with commas between groups of three digits.
-func number(n int) string {
-	text := strconv.Itoa(n)
-	var b strings.Builder
-	for i, digit := range text {
-		if i > 0 && (len(text)-i)%3 == 0 {
-			b.WriteByte(',')
-		}
-		b.WriteRune(digit)
-	}
-	return b.String()
-}
+func number(n int) string { return message.NewPrinter(language.English).Sprint(n) }

@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/sql"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // phase is a period with a certain rate of orders.
@@ -136,7 +138,7 @@ func (s *shop) takeOrders(ctx context.Context, p phase, length time.Duration) er
 					return fmt.Errorf("the shop could not take an order: %w", err)
 				}
 				if p.pause > 0 {
-					sleep(ctx, min(rand.N(2*p.pause), time.Until(until)))
+					_ = kit.Sleep(ctx, min(rand.N(2*p.pause), time.Until(until)))
 				}
 			}
 			return nil
@@ -179,11 +181,4 @@ func (s *shop) order(ctx context.Context, phase string) error {
 	}
 	s.ledger.committed(id)
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
