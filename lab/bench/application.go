@@ -9,12 +9,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // application is a service that runs transactions of BEGIN, one INSERT and COMMIT. Each chooses a database and a statement at random.
 type application struct {
 	databaseURLs []string
 	inserts      []string
+	system       system        // if not nil, it inserts the events, and inserts is empty
 	conns        int           // to each database
 	numbers      *atomic.Int64 // the next event number
 }
@@ -69,7 +72,7 @@ func (a application) run(ctx context.Context, rate int, warmUp, length time.Dura
 			})
 		}
 	}
-	for next := start; rate > 0 && next < end && sleep(ctx, next-now()) == nil; {
+	for next := start; rate > 0 && next < end && kit.Sleep(ctx, next-now()) == nil; {
 		arrivals[rand.N(len(arrivals))] <- now()
 		next += time.Duration(rand.ExpFloat64() / float64(rate) * float64(time.Second))
 	}
@@ -104,6 +107,9 @@ func (a application) connect(ctx context.Context, url string) (*pgx.Conn, error)
 
 func (a application) commit(ctx context.Context, conn *pgx.Conn, number int) error {
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		if a.system != nil {
+			return a.system.insert(ctx, tx, payload(number))
+		}
 		_, err := tx.Exec(ctx, a.inserts[rand.N(len(a.inserts))], payload(number))
 		return err
 	})
@@ -112,7 +118,7 @@ func (a application) commit(ctx context.Context, conn *pgx.Conn, number int) err
 // durations returns the duration of each transaction in milliseconds.
 func durations(transactions []transaction) (list []float64) {
 	for _, t := range transactions {
-		list = append(list, float64(t.ended-t.arrived)/float64(time.Millisecond))
+		list = append(list, kit.Milliseconds(t.ended-t.arrived))
 	}
 	return list
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"regexp"
+	"os"
+	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -16,12 +14,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
+	"github.com/outbox-relay/outbox-relay/lab/child"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
 	standbyRoundTrip = 3 * time.Millisecond
 	commitsWarmUp    = 10 * time.Second
-	commitRate       = 400 // transactions a second
+	maxCommits       = 2_000_000 // of one measurement
+	commitRate       = 400       // transactions a second
 )
 
 // layout describes where an application has its outboxes.
@@ -34,10 +36,10 @@ type layout struct {
 var layouts = []layout{
 	{"one", "one outbox", 1, 1, atMost(1.3), atMost(3), atLeast(0.8)},
 	{"schemas", "100 outboxes", 1, 100, atMost(1.6), atMost(3), atLeast(0.8)},
-	{"databases", "20 databases", shardCount, 1, noGoal, noGoal, noGoal},
+	{"databases", "20 databases", 20, 1, noGoal, noGoal, noGoal},
 }
 
-var commitsParts = []string{"one", "schemas", "databases", "immediate"}
+var commitsParts = []string{"one", "schemas", "databases", "immediate", "alternatives"}
 
 // commits measures what the outbox costs the transactions of an application whose commits wait for a synchronous standby.
 func commits(ctx context.Context, b *bench) (err error) {
@@ -46,22 +48,23 @@ func commits(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopStandby()) }()
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		for _, l := range layouts {
-			if b.parts.MatchString(l.part) {
-				if err := b.withSandbox(ctx, classic, func(sb *sandbox) error { return sb.reportCommits(ctx, l) }); err != nil {
-					return fmt.Errorf("%s: %w", l.name, err)
-				}
+	for _, l := range layouts {
+		if b.parts.MatchString(l.part) {
+			if err := b.withInstallation(ctx, l, func(in *installation) error { return in.reportCommits(ctx, l) }); err != nil {
+				return fmt.Errorf("%s: %w", l.name, err)
 			}
 		}
-		if !b.parts.MatchString("immediate") {
-			return nil
-		}
-		return b.withSandbox(ctx, classic, func(sb *sandbox) error { return sb.reportBesideAnEarlyNotifier(ctx) })
-	})
+	}
+	if b.parts.MatchString("immediate") {
+		err = b.withInstallation(ctx, layouts[0], func(in *installation) error { return in.reportBesideAnEarlyNotifier(ctx) })
+	}
+	if err == nil && b.parts.MatchString("alternatives") {
+		err = b.reportAlternatives(ctx)
+	}
+	return err
 }
 
-// installation is a layout whose tables exist. Each schema has an outbox and a plain table.
+// installation is a layout whose outboxes exist, in the schemas outbox, outbox_1, outbox_2 and so on.
 type installation struct {
 	sandbox      *sandbox
 	relay        outbox
@@ -70,45 +73,56 @@ type installation struct {
 	missed       int // sum of outbox_missed_notifications_total of the relays that have run
 }
 
-func (sb *sandbox) install(ctx context.Context, l layout) (in *installation, err error) {
-	in = &installation{sandbox: sb, databaseURLs: []string{sb.databaseURL}, schemas: []string{"outbox"}}
-	if l.databases > 1 {
-		in.databaseURLs, in.relay, err = sb.createShards(ctx, []*stack.Stack{sb.bench.stack})
-	} else {
-		err = in.relay.prepare(ctx, sb)
-	}
-	for i := 1; i < sb.bench.scaled(l.schemas) && err == nil; i++ {
-		in.schemas, in.relay.flags = append(in.schemas, fmt.Sprint("outbox_", i)), []string{"--schema=outbox*"}
-		err = in.relay.migrate(ctx, sb, in.schemas[i])
-	}
-	if err == nil {
-		err = in.inEachSchema(ctx, strings.Replace(plainTable, "plain", "outbox.plain", 1), nil)
-	}
-	return in, errors.Join(err, sb.checkpoint(ctx))
-}
-
-// inEachSchema runs a statement about the schema outbox for each schema. If sum is not nil, it adds the results to it.
-func (in *installation) inEachSchema(ctx context.Context, statement string, sum *float64) error {
-	for _, url := range in.databaseURLs {
-		err := withConn(ctx, url, func(conn *pgx.Conn) (err error) {
-			for _, text := range in.forEachSchema(statement) {
-				var n float64
-				if sum == nil {
-					_, err = conn.Exec(ctx, text)
-				} else if err = conn.QueryRow(ctx, text).Scan(&n); err == nil {
-					*sum += n
-				}
-				if err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
+// withInstallation creates the outboxes of a layout in a new sandbox, and calls measure.
+func (b *bench) withInstallation(ctx context.Context, l layout, measure func(*installation) error) error {
+	return b.withSandbox(ctx, classic, func(sb *sandbox) error {
+		in := &installation{sandbox: sb, databaseURLs: []string{sb.databaseURL}, schemas: []string{"outbox"}}
+		err := in.relay.prepare(ctx, sb)
+		if err == nil && l.databases > 1 {
+			err = in.addDatabases(ctx, l.databases-1)
+		}
+		for err == nil && len(in.schemas) < b.scaled(l.schemas) {
+			err = in.addSchema(ctx)
+		}
+		if err := errors.Join(err, sb.checkpoint(ctx)); err != nil {
 			return err
 		}
+		return measure(in)
+	})
+}
+
+func (in *installation) addSchema(ctx context.Context) error {
+	schema := fmt.Sprint("outbox_", len(in.schemas))
+	in.schemas, in.relay.flags = append(in.schemas, schema), []string{"--schema=outbox*"}
+	return in.relay.migrate(ctx, in.sandbox, schema)
+}
+
+// addDatabases creates n more databases with an outbox each, and lets the relay serve all.
+func (in *installation) addDatabases(ctx context.Context, n int) (err error) {
+	b, other := in.sandbox.bench, *in.sandbox
+	for range n {
+		if other.databaseURL, err = b.createDatabase(ctx, b.nextName()); err != nil {
+			return err
+		}
+		if err := in.relay.prepare(ctx, &other); err != nil {
+			return err
+		}
+		in.databaseURLs = append(in.databaseURLs, other.databaseURL)
 	}
-	return nil
+	config, path := []byte("outboxes:\n"), filepath.Join(b.dir, "shards.yaml")
+	for i, url := range in.databaseURLs {
+		config = fmt.Appendf(config, "  - {name: shard-%d, database-url: %q}\n", i, url)
+	}
+	in.relay = outbox{flags: []string{"--config=" + path}, kill: true}
+	return os.WriteFile(path, config, 0o600)
+}
+
+// exec runs a statement about the schema outbox for each outbox.
+func (in *installation) exec(ctx context.Context, statement string) (err error) {
+	for _, url := range in.databaseURLs {
+		err = errors.Join(err, kit.Exec(ctx, url, in.forEachSchema(statement)...))
+	}
+	return err
 }
 
 func (in *installation) forEachSchema(statement string) (list []string) {
@@ -120,12 +134,16 @@ func (in *installation) forEachSchema(statement string) (list []string) {
 
 // application returns an application with about conns connections in all.
 func (in *installation) application(insert string, conns int) application {
-	return application{in.databaseURLs, in.forEachSchema(insert), max(conns/len(in.databaseURLs), 1), new(atomic.Int64)}
+	return application{
+		databaseURLs: in.databaseURLs, inserts: in.forEachSchema(insert), conns: max(conns/len(in.databaseURLs), 1), numbers: new(atomic.Int64),
+	}
 }
 
-// runBesideRelay runs the application while a relay with these additional flags publishes its events, and waits until all have arrived. It
-// returns the transactions, and for each the milliseconds from its arrival to that of its event.
-func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, length time.Duration, flags ...string) ([]transaction, []float64, error) {
+// runBesideRelay runs the application while a relay with these additional flags publishes its events, and waits until all have arrived.
+// Its results are those of runApplication.
+func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, length time.Duration, flags ...string) (
+	done []transaction, lags []float64, err error,
+) {
 	b, relay, app := in.sandbox.bench, in.relay, in.application(insertEvent, conns)
 	port, err := stack.FreePort()
 	if err != nil {
@@ -133,56 +151,45 @@ func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, len
 	}
 	address := fmt.Sprint("127.0.0.1:", port)
 	relay.flags = slices.Concat(relay.flags, flags, []string{"--http-addr=" + address})
-	f, err := in.sandbox.begin(ctx, relay, 2_000_000)
-	if err != nil {
-		return nil, nil, err
-	}
-	done, err := app.run(ctx, rate, b.scaledDuration(commitsWarmUp), b.scaledDuration(length))
+	err = in.sandbox.runFlow(ctx, relay, maxCommits, func(f *flow) error {
+		if done, lags, err = f.runApplication(ctx, app, rate, b.scaledDuration(commitsWarmUp), b.scaledDuration(length)); err != nil {
+			return err
+		}
+		time.Sleep(2 * time.Second) // the relay counts missed notifications after a second
+		const missed = "outbox_missed_notifications_total"
+		metrics, err := (&child.Relay{URL: "http://" + address}).Metrics()
+		if err == nil && !strings.Contains(fmt.Sprint(metrics), missed) {
+			err = errors.New("the relay's metrics lack " + missed)
+		}
+		in.missed += metrics.Sum(missed)
+		return err
+	})
+	return done, lags, err
+}
+
+// runApplication runs the application, and waits until all its events have arrived. It returns the transactions, and for each the milliseconds
+// from its arrival to that of its event.
+func (f *flow) runApplication(ctx context.Context, app application, rate int, warmUp, length time.Duration) ([]transaction, []float64, error) {
+	first := app.numbers.Load()
+	done, err := app.run(ctx, rate, warmUp, length)
 	if err == nil {
-		err = f.await(ctx, int(app.numbers.Load()))
-	}
-	if err == nil {
-		err = in.addMissedNotifications(address)
-	}
-	if err = errors.Join(err, f.end()); err != nil {
-		return nil, nil, err
+		err = f.await(ctx, int(app.numbers.Load()-first))
 	}
 	var lags []float64
 	for _, t := range done {
-		lags = append(lags, float64(f.consumer.at[t.number]-t.arrived)/float64(time.Millisecond))
+		lags = append(lags, kit.Milliseconds(f.consumer.at[t.number]-t.arrived))
 	}
-	return done, lags, nil
-}
-
-// addMissedNotifications adds the events to in.missed that a relay has found only with its scan.
-func (in *installation) addMissedNotifications(address string) error {
-	time.Sleep(2 * time.Second) // the relay counts them after a second
-	response, err := http.Get("http://" + address + "/metrics")
-	if err != nil {
-		return err
-	}
-	metrics, err := io.ReadAll(response.Body)
-	series := regexp.MustCompile(`(?m)^outbox_missed_notifications_total\S* (\d+)$`).FindAllSubmatch(metrics, -1)
-	for _, match := range series {
-		n, _ := strconv.Atoi(string(match[1]))
-		in.missed += n
-	}
-	if len(series) == 0 {
-		err = errors.Join(err, errors.New("the relay's metrics lack the missed notifications"))
-	}
-	return errors.Join(err, response.Body.Close())
+	return done, lags, err
 }
 
 // reportCommits measures transactions at commitRate and at full speed.
-func (sb *sandbox) reportCommits(ctx context.Context, l layout) error {
+func (in *installation) reportCommits(ctx context.Context, l layout) error {
 	const rateConns, atRate, fullSpeed = 40, 70 * time.Second, 15 * time.Second
-	b := sb.bench
-	in, err := sb.install(ctx, l)
-	if err != nil {
+	b := in.sandbox.bench
+	if err := errors.Join(in.exec(ctx, plainTable), in.sandbox.checkpoint(ctx)); err != nil {
 		return err
 	}
-	plain, err := in.application(strings.Replace(insertPlain, "plain", "outbox.plain", 1), rateConns).
-		run(ctx, commitRate, b.scaledDuration(commitsWarmUp), b.scaledDuration(atRate))
+	plain, err := in.application(insertPlain, rateConns).run(ctx, commitRate, b.scaledDuration(commitsWarmUp), b.scaledDuration(atRate))
 	if err != nil {
 		return err
 	}
@@ -198,14 +205,10 @@ func (sb *sandbox) reportCommits(ctx context.Context, l layout) error {
 	if err != nil {
 		return err
 	}
-	var byScan float64
-	err = errors.Join(in.inEachSchema(ctx, "select count(*)::float8 from outbox.events where wake = 'scan'", &byScan),
-		in.inEachSchema(ctx, "alter table outbox.events disable trigger events_notify", nil))
-	if err != nil {
+	if err := in.exec(ctx, "alter table outbox.events disable trigger events_notify"); err != nil {
 		return err
 	}
 	b.report.add(l.name+", events that only a scan found", "", float64(in.missed), 0, atMost(0))
-	b.report.add(l.name+", events that a scan claimed, also just before their wake-up", "", byScan, 0, noGoal)
 
 	polling, _, err := in.runBesideRelay(ctx, 16, 0, fullSpeed, "--wake=none", "--scan-interval=10ms")
 	seconds := b.scaledDuration(fullSpeed).Seconds()
@@ -216,14 +219,11 @@ func (sb *sandbox) reportCommits(ctx context.Context, l layout) error {
 
 // reportBesideAnEarlyNotifier measures how late events are while other transactions have run the trigger, but do not commit. Every ten
 // seconds another one becomes the notifier, until three of the lock's four keys are taken.
-func (sb *sandbox) reportBesideAnEarlyNotifier(ctx context.Context) error {
-	in, err := sb.install(ctx, layouts[0])
-	if err != nil {
-		return err
-	}
+func (in *installation) reportBesideAnEarlyNotifier(ctx context.Context) error {
+	sb := in.sandbox
 	open := startBackground(ctx, func(ctx context.Context) error {
 		for range 3 {
-			if err := sleep(ctx, sb.bench.scaledDuration(10*time.Second)); err != nil {
+			if err := kit.Sleep(ctx, sb.bench.scaledDuration(10*time.Second)); err != nil {
 				return err
 			}
 			conn, err := pgx.Connect(ctx, sb.databaseURL)
@@ -246,6 +246,44 @@ func (sb *sandbox) reportBesideAnEarlyNotifier(ctx context.Context) error {
 		return nil
 	})
 	_, lags, err := in.runBesideRelay(ctx, 16, 20, 70*time.Second)
-	sb.bench.report.add("beside open transactions after SET CONSTRAINTS ALL IMMEDIATE, 20 events/s, longest delay", "ms", percentile(lags, 100), 0, atMost(1200))
+	sb.bench.report.add("beside open transactions after SET CONSTRAINTS ALL IMMEDIATE, 20 events/s, longest delay", "ms",
+		kit.Percentile(lags, 100), 0, atMost(1200))
 	return errors.Join(err, open.stop())
+}
+
+// reportAlternatives measures the same transactions with a plain table, and with each system while it publishes their events. The rate is so
+// low that all systems can keep up with it.
+func (b *bench) reportAlternatives(ctx context.Context) error {
+	const conns, rate = 16, 100
+	warmUp, length := b.scaledDuration(2*time.Second), b.scaledDuration(12*time.Second)
+	var plain, plainFull []transaction
+	err := b.withInstallation(ctx, layouts[0], func(in *installation) (err error) {
+		if err = in.exec(ctx, plainTable); err == nil {
+			plain, err = in.application(insertPlain, conns).run(ctx, rate, warmUp, length)
+		}
+		if err == nil {
+			plainFull, err = in.application(insertPlain, conns).run(ctx, 0, warmUp, length)
+		}
+		return err
+	})
+	for _, s := range []system{outbox{}, notifyLoop{}, riverJobs{}, riverWithCooldown{client: newRiverInserter()}} {
+		if err != nil {
+			break
+		}
+		err = b.withFlow(ctx, s, maxCommits, func(f *flow) error {
+			app := application{databaseURLs: []string{f.sandbox.databaseURL}, system: s, conns: conns, numbers: new(atomic.Int64)}
+			done, lags, err := f.runApplication(ctx, app, rate, warmUp, length)
+			if err != nil {
+				return err
+			}
+			name := fmt.Sprintf("%s, %d transactions/s", s.name(), rate)
+			b.report.addLatency(name+", against a plain table", durations(done), durations(plain), latencyGoals{})
+			b.report.addLatency(name+", from BEGIN to the consumer", lags, nil, latencyGoals{})
+			full, _, err := f.runApplication(ctx, app, 0, warmUp, length)
+			b.report.add(s.name()+", 16 writers at full speed, against a plain table", "commits/s",
+				float64(len(full))/length.Seconds(), float64(len(plainFull))/length.Seconds(), noGoal)
+			return err
+		})
+	}
+	return err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // figure is a measured value.
@@ -39,59 +41,42 @@ func compareParts() (names []string) {
 
 // compare compares two builds of outbox-relay, -relay and -against. Each part measures one build right after the other. Their order changes
 // with each round, so that neither has an advantage.
-func compare(ctx context.Context, b *bench) error {
-	builds, first := [2]outbox{{}, {program: b.against}}, 0
-	return b.eachRound(ctx, func(ctx context.Context) (err error) {
-		for _, c := range comparisons {
-			if !b.parts.MatchString(c.name) {
-				continue
-			}
-			var figures [2][]figure
-			for _, i := range []int{first, 1 - first} {
-				if figures[i], err = c.measure(ctx, b, builds[i]); err != nil {
-					return fmt.Errorf("%s, %s: %w", c.name, builds[i].name(), err)
-				}
-			}
-			for i, f := range figures[0] {
-				b.report.add(f.name, f.unit, f.value, figures[1][i].value, noGoal)
+func compare(ctx context.Context, b *bench) (err error) {
+	builds, first := [2]outbox{{}, {program: b.against}}, b.round%2
+	for _, c := range comparisons {
+		if !b.parts.MatchString(c.name) {
+			continue
+		}
+		var figures [2][]figure
+		for _, i := range []int{first, 1 - first} {
+			if figures[i], err = c.measure(ctx, b, builds[i]); err != nil {
+				return fmt.Errorf("%s, %s: %w", c.name, builds[i].name(), err)
 			}
 		}
-		first = 1 - first
-		return nil
-	})
-}
-
-// keyed returns the build as a system whose events have the given number of ordering keys, which may be 0.
-func (o outbox) keyed(keys int) system {
-	if keys == 0 {
-		return o
+		for i, f := range figures[0] {
+			b.report.add(f.name, f.unit, f.value, figures[1][i].value, noGoal)
+		}
 	}
-	return withKeys{outbox: o, keys: keys}
+	return nil
 }
 
 func compareLatency(name string, rate, keys int) measureBuild {
 	return func(ctx context.Context, b *bench, build outbox) ([]figure, error) {
-		lags, err := b.measureLatency(ctx, build.keyed(keys), workload{writers: 4, rate: rate, length: b.scaledDuration(15 * time.Second)})
-		return []figure{{name + ", p50", "ms", percentile(lags, 50)}, {name + ", p99", "ms", percentile(lags, 99)}}, err
+		build.keys = keys
+		lags, err := b.measureLatency(ctx, build, workload{writers: 4, rate: rate, length: b.scaledDuration(15 * time.Second)})
+		return []figure{{name + ", p50", "ms", kit.Percentile(lags, 50)}, {name + ", p99", "ms", kit.Percentile(lags, 99)}}, err
 	}
 }
 
 func compareDrain(name, queue string, events, keys int) measureBuild {
 	return func(ctx context.Context, b *bench, build outbox) ([]figure, error) {
 		n := b.scaled(events)
-		d, err := b.measureDrain(ctx, build.keyed(keys), queue, n)
+		build.keys = keys
+		d, err := b.measureDrain(ctx, build, queue, n)
 		return []figure{
 			{name, "/s", d.rate},
 			{name + ", CPU of the relay", "µs an event", perEvent(d.cpu, n)},
 			{name + ", CPU of PostgreSQL", "µs an event", perEvent(d.servers.postgres, n)},
 		}, err
 	}
-}
-
-func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, error) {
-	rates, err := b.measureCommits(ctx, 16, build, plainTable, insertPlain, insertEvent)
-	if err != nil {
-		return nil, err
-	}
-	return []figure{{"16 writers, no relay running", "of a plain table's commits", rates[1] / rates[0]}}, nil
 }

@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // processStart is the zero point of all times in this program.
@@ -30,12 +33,7 @@ type consumer struct {
 }
 
 // consume starts a consumer for events with numbers below capacity.
-func (sb *sandbox) consume(capacity int) (*consumer, error) {
-	return sb.consumeQueue(sb.name, capacity)
-}
-
-// consumeQueue is like consume, but for any queue.
-func (sb *sandbox) consumeQueue(queue string, capacity int) (*consumer, error) {
+func (sb *sandbox) consume(queue string, capacity int) (*consumer, error) {
 	c := &consumer{at: make([]time.Duration, capacity)}
 	var err error
 	if c.broker, err = amqp.Dial(sb.amqpURL); err != nil {
@@ -77,7 +75,7 @@ func (c *consumer) await(ctx context.Context, want int) error {
 	const arrivalTimeout = time.Minute
 	seen, since := c.unique.Load(), now()
 	for seen < int64(want) {
-		if err := sleep(ctx, 2*time.Millisecond); err != nil {
+		if err := kit.Sleep(ctx, 2*time.Millisecond); err != nil {
 			return err
 		}
 		if n := c.unique.Load(); n > seen {
@@ -113,29 +111,21 @@ func sizedPayload(n, size int) []byte {
 	return append(b, '"', '}')
 }
 
-// payloads returns the payloads of the events with the numbers from first to last.
-func payloads(first, last int) [][]byte {
-	var all [][]byte
-	for n := first; n <= last; n++ {
-		all = append(all, payload(n))
-	}
-	return all
-}
-
 // payloadSQL is an SQL expression for the payload of the event number in the column i. $3 is payloadSize.
 const payloadSQL = `(rpad('{"n":' || i || ',"pad":"', $3 - 2, 'x') || '"}')`
 
 // parseNumber returns the event number in a payload. It accepts a space before the number, because jsonb adds one.
 func parseNumber(body []byte) (n int, ok bool) {
-	_, rest, found := bytes.Cut(body, []byte(`"n":`))
-	if !found {
-		return 0, false
+	_, rest, _ := bytes.Cut(body, []byte(`"n":`))
+	digits, _, _ := bytes.Cut(rest, []byte(","))
+	n, err := strconv.Atoi(string(bytes.TrimSpace(digits)))
+	return n, err == nil
+}
+
+// payloads returns the payloads of the events with the numbers from first to last.
+func payloads(first, last, size int) (all [][]byte) {
+	for n := first; n <= last; n++ {
+		all = append(all, sizedPayload(n, size))
 	}
-	for i, c := range bytes.TrimLeft(rest, " ") {
-		if c < '0' || c > '9' {
-			return n, i > 0
-		}
-		n = n*10 + int(c-'0')
-	}
-	return n, false
+	return all
 }

@@ -2,26 +2,27 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // crowd is a mishap in which something happens to many events at once. Unlike a disturbance it has an end, and is measured until then.
 type crowd struct {
-	name      string
-	size      int    // number of events
-	largeSize int    // the same with -large; 0 means size
-	system    system // nil means outbox-relay
+	name   string
+	size   int    // number of events
+	system system // nil means outbox-relay
 
 	prepare crowdStep // runs before the relay starts; may be nil
 	cause   crowdStep // runs while live events are written
 	unsent  bool      // whether the events are not published, so that the mishap ends with cause
 
-	snapshot     bool          // whether an old snapshot stays open
 	timePerEvent time.Duration // replaces drainTimePerEvent, unless it is 0
 
 	alone    bool      // whether to compare the drain with that without live events
@@ -31,13 +32,15 @@ type crowd struct {
 // crowdStep does something to the n events of a crowd, which have the type loadType.
 type crowdStep = func(sb *sandbox, ctx context.Context, n int) error
 
+var insertHotKey = insertCrowd("ordering_key", "'key 0'")
+
 // crowds are parts of the scenario day. README.md describes them.
 var crowds = []crowd{
 	{
-		name: "backfill", size: 300_000, largeSize: 1_000_000, cause: insertCrowd("bulk", "true"),
+		name: "backfill", size: 300_000, cause: insertCrowd("bulk", "true"),
 		alone: true, unmarked: insertCrowd("bulk", "false"),
 	},
-	{name: "backfill-river", size: 300_000, largeSize: 1_000_000, system: riverJobs{}, cause: (*sandbox).insertRiverCrowd},
+	{name: "backfill-river", size: 300_000, system: riverJobs{}, cause: (*sandbox).insertRiverCrowd},
 	{name: "backfill-chunks", size: 200_000, cause: (*sandbox).insertBulkChunks, alone: true},
 	{
 		name: "backfill-distant", size: 100_000, system: distant{}, cause: insertCrowd("bulk", "true"),
@@ -45,26 +48,19 @@ var crowds = []crowd{
 	},
 	{name: "due-at-once", size: 200_000, cause: insertCrowd("available_at", "now() + interval '5 seconds'")},
 	{name: "due-soon", size: 20_000, cause: insertCrowd("available_at", "now() + interval '3 seconds'")},
-	{name: "hot-key", size: 20_000, cause: insertCrowd("ordering_key", "'key 0'"), timePerEvent: 2 * time.Millisecond},
-	{name: "hot-key-snapshot", size: 20_000, cause: insertCrowd("ordering_key", "'key 0'"), timePerEvent: 2 * time.Millisecond, snapshot: true},
+	{name: "hot-key", size: 20_000, cause: insertHotKey, timePerEvent: 2 * time.Millisecond},
+	{name: "hot-key-snapshot", size: 20_000, prepare: (*sandbox).prepareSnapshot, cause: insertHotKey, timePerEvent: 2 * time.Millisecond},
 	{name: "redelivery", size: 100_000, prepare: insertPublished("now()"), cause: (*sandbox).redeliverCrowd},
 	{name: "resume", size: 100_000, prepare: (*sandbox).insertPaused, cause: (*sandbox).resumeCrowd},
-	{name: "tomorrow", size: 300_000, largeSize: 1_000_000, cause: insertCrowd("available_at", "now() + interval '1 day'"), unsent: true},
+	{name: "tomorrow", size: 300_000, cause: insertCrowd("available_at", "now() + interval '1 day'"), unsent: true},
 	{name: "pruning", size: 300_000, prepare: insertPublished("now() - interval '1 year'"), cause: (*sandbox).awaitPruned, unsent: true},
 }
 
-// insertLoad inserts the events with the numbers from first to last in one transaction. values has the SQL expressions for the additional
-// columns.
-func (sb *sandbox) insertLoad(ctx context.Context, first, last int, columns, values string) error {
-	_, err := sb.db.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, `+columns+`)
-		select 'order', 'order-' || i % 1000, $4, `+payloadSQL+`::json, `+values+`
-		from generate_series($1::int, $2::int) i`, first, last, streamPayloadSize, loadType)
-	return err
-}
+func (sb *sandbox) prepareSnapshot(ctx context.Context, _ int) error { return sb.openSnapshot(ctx) }
 
 func insertCrowd(columns, values string) crowdStep {
 	return func(sb *sandbox, ctx context.Context, n int) error {
-		return sb.insertLoad(ctx, 0, n-1, columns, values)
+		return sb.insertRange(ctx, 0, n-1, streamPayloadSize, loadType, columns, values)
 	}
 }
 
@@ -77,7 +73,7 @@ func insertPublished(at string) crowdStep {
 func (sb *sandbox) insertBulkChunks(ctx context.Context, n int) (err error) {
 	const chunk = 1000
 	for first := 0; first < n && err == nil; first += chunk {
-		err = sb.insertLoad(ctx, first, min(first+chunk, n)-1, "bulk", "true")
+		err = sb.insertRange(ctx, first, min(first+chunk, n)-1, streamPayloadSize, loadType, "bulk", "true")
 	}
 	return err
 }
@@ -98,15 +94,11 @@ func (sb *sandbox) redeliverCrowd(ctx context.Context, _ int) error {
 }
 
 func (sb *sandbox) insertPaused(ctx context.Context, n int) error {
-	if _, err := sb.db.Exec(ctx, "select outbox.pause($1, 'benchmark')", loadType); err != nil {
-		return err
-	}
-	return sb.insertLoad(ctx, 0, n-1, "bulk", "false")
+	return errors.Join(sb.exec(ctx, "select outbox.pause($1, 'benchmark')", loadType), insertCrowd("bulk", "false")(sb, ctx, n))
 }
 
 func (sb *sandbox) resumeCrowd(ctx context.Context, _ int) error {
-	_, err := sb.db.Exec(ctx, "select outbox.resume($1, 'benchmark')", loadType)
-	return err
+	return sb.exec(ctx, "select outbox.resume($1, 'benchmark')", loadType)
 }
 
 // awaitPruned waits until the relay has deleted the last event of the crowd.
@@ -114,7 +106,7 @@ func (sb *sandbox) awaitPruned(ctx context.Context, n int) error {
 	var last *uuid.UUID
 	err := sb.db.QueryRow(ctx, "select (select id from outbox.events where sequence = $1)", n).Scan(&last)
 	for err == nil && last != nil {
-		if err = sleep(ctx, 100*time.Millisecond); err == nil {
+		if err = kit.Sleep(ctx, 100*time.Millisecond); err == nil {
 			err = sb.db.QueryRow(ctx, "select (select id from outbox.events where id = $1)", *last).Scan(&last)
 		}
 	}

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -21,61 +22,51 @@ const (
 // liveEvents are the events whose latency the scenario day measures.
 var liveEvents = stream{rate: 100, writers: 4}
 
-// day measures the latency of live events, alone and beside each disturbance and crowd.
-func day(ctx context.Context, b *bench) (err error) {
-	if b.plotFile != "" {
-		defer func() { err = errors.Join(err, os.WriteFile(b.plotFile, b.plot.svg(), 0o600)) }()
+// mishap is a part of the scenario day.
+type mishap struct {
+	name   string
+	report func(ctx context.Context, b *bench, undisturbed dayResult) error
+}
+
+func mishaps() (all []mishap) {
+	for _, d := range disturbances {
+		all = append(all, mishap{d.name, d.report})
 	}
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		alone, err := b.measureDay(ctx, disturbance{name: "undisturbed"}, b.scaledDuration(baselineDuration))
-		if err != nil {
-			return err
-		}
-		b.report.addLatency("undisturbed, live events", alone.live.lags, nil, latencyGoals{})
-		b.plot.add("undisturbed", alone.live.lags)
-		for _, d := range disturbances {
-			if !b.parts.MatchString(d.name) {
-				continue
-			}
-			if err := b.reportDisturbance(ctx, d, alone); err != nil {
-				return fmt.Errorf("%s: %w", d.name, err)
-			}
-		}
-		for _, c := range crowds {
-			if !b.parts.MatchString(c.name) {
-				continue
-			}
-			if err := b.reportCrowd(ctx, c, alone); err != nil {
-				return fmt.Errorf("%s: %w", c.name, err)
-			}
-		}
-		for _, f := range failures {
-			if !b.parts.MatchString(f.name) {
-				continue
-			}
-			if err := b.reportFailure(ctx, f); err != nil {
-				return fmt.Errorf("%s: %w", f.name, err)
-			}
-		}
-		return nil
-	})
+	for _, c := range crowds {
+		all = append(all, mishap{c.name, c.report})
+	}
+	for _, f := range failures {
+		all = append(all, mishap{f.name, f.report})
+	}
+	return all
 }
 
 func dayParts() (names []string) {
-	for _, d := range disturbances {
-		names = append(names, d.name)
-	}
-	for _, c := range crowds {
-		names = append(names, c.name)
-	}
-	for _, f := range failures {
-		names = append(names, f.name)
+	for _, m := range mishaps() {
+		names = append(names, m.name)
 	}
 	return names
 }
 
-// reportDisturbance measures a disturbance and its control, which has the same load without the mishap, and adds both to the report.
-func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayResult) (err error) {
+// day measures the latency of live events, alone and beside each mishap.
+func day(ctx context.Context, b *bench) error {
+	alone, err := b.measureDay(ctx, disturbance{name: "undisturbed"}, b.scaledDuration(baselineDuration))
+	if err != nil {
+		return err
+	}
+	b.report.addLatency("undisturbed, live events", alone.live.lags, nil, latencyGoals{})
+	for _, m := range mishaps() {
+		if b.parts.MatchString(m.name) {
+			if err := m.report(ctx, b, alone); err != nil {
+				return fmt.Errorf("%s: %w", m.name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// report measures a disturbance and its control, which has the same load without the mishap, and adds both to the report.
+func (d disturbance) report(ctx context.Context, b *bench, alone dayResult) (err error) {
 	hasLoad, length := d.load.rate > 0, b.scaledDuration(b.duration)
 	var control dayResult
 	if hasLoad {
@@ -95,7 +86,6 @@ func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayR
 			b.report.addLatency(name+", own events against control", load, control.load.lags, latencyGoals{})
 		}
 	}
-	b.plot.add(d.name, r.live.lags)
 	addLatencies(d.name, r.live.lags, r.load.lags)
 	if b.duration >= time.Minute {
 		addLatencies(d.name+", last fifth", r.live.lastFifth(), r.load.lastFifth())
@@ -113,8 +103,8 @@ func (b *bench) reportDisturbance(ctx context.Context, d disturbance, alone dayR
 
 // addLatency adds the lines for p50 and p99. against may be nil.
 func (r *report) addLatency(name string, lags, against []float64, goals latencyGoals) {
-	r.add(name+", p50", "ms", percentile(lags, 50), percentile(against, 50), goals.p50)
-	r.add(name+", p99", "ms", percentile(lags, 99), percentile(against, 99), goals.p99)
+	r.add(name+", p50", "ms", kit.Percentile(lags, 50), kit.Percentile(against, 50), goals.p50)
+	r.add(name+", p99", "ms", kit.Percentile(lags, 99), kit.Percentile(against, 99), goals.p99)
 }
 
 // dayResult is the result of live events and of a disturbance's own events.
@@ -125,67 +115,53 @@ type dayResult struct {
 
 // measureDay measures live events beside a disturbance, in a new sandbox.
 func (b *bench) measureDay(ctx context.Context, d disturbance, length time.Duration) (r dayResult, err error) {
-	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		if err := sb.prepareSystem(ctx, d.system); err != nil {
-			return err
-		}
-		if d.prepare != nil {
-			if err := d.prepare(sb, ctx); err != nil {
-				return err
-			}
-		}
-		if err := sb.checkpoint(ctx); err != nil {
-			return err
-		}
-		load, err := sb.consumeLoad(d.load.events(length))
-		if err != nil {
-			return err
-		}
-		defer load.stop()
-		f, err := sb.begin(ctx, sb.system, liveEvents.events(length))
-		if err != nil {
-			return err
-		}
+	err = b.withTwoQueues(ctx, d.system, d.prepare, liveEvents.events(length), d.load.events(length), func(f *flow, load *consumer) error {
 		mishap := startBackground(ctx, func(ctx context.Context) error {
 			if d.run == nil {
 				return nil
 			}
-			return d.run(sb, ctx)
+			return d.run(f.sandbox, ctx)
 		})
 		r, err = f.measureStreams(ctx, d.load, load, length)
 		b.log("%s: live: %s", d.name, r.live)
 		if d.load.rate > 0 {
 			b.log("%s: own: %s", d.name, r.load)
 		}
-		return errors.Join(err, mishap.stop(), f.end())
+		return errors.Join(err, mishap.stop())
 	})
 	return r, err
 }
 
-// prepareSystem makes s the system of the sandbox, and creates its tables. nil means outbox-relay.
-func (sb *sandbox) prepareSystem(ctx context.Context, s system) error {
-	if s == nil {
-		s = outbox{kill: true}
-	}
-	sb.system = s
-	return s.prepare(ctx, sb)
-}
-
-// consumeLoad creates a second queue for the events of loadType, and starts its consumer. The queue is deleted when the consumer stops. From
-// now on the sandbox's queue receives only live events.
-func (sb *sandbox) consumeLoad(capacity int) (*consumer, error) {
-	ch, err := sb.broker.Channel()
-	if err != nil {
-		return nil, err
-	}
-	queue := sb.name + "_load"
-	_, err = ch.QueueDeclare(queue, true, true, false, false, nil)
-	err = errors.Join(err, ch.QueueBind(queue, loadType+".#", sb.name, false, nil),
-		ch.QueueBind(sb.name, liveType, sb.name, false, nil), ch.QueueUnbind(sb.name, "#", sb.name, nil), ch.Close())
-	if err != nil {
-		return nil, fmt.Errorf("declaring queue %s: %w", queue, err)
-	}
-	return sb.consumeQueue(queue, capacity)
+// withTwoQueues starts a system in a new sandbox, whose queue receives only live events. Those of loadType go to a second queue, whose consumer
+// measure gets. s is nil for outbox-relay. prepare runs before the system starts, unless it is nil.
+func (b *bench) withTwoQueues(ctx context.Context, s system, prepare func(*sandbox, context.Context) error, liveCount, loadCount int,
+	measure func(f *flow, load *consumer) error,
+) error {
+	return b.withSandbox(ctx, classic, func(sb *sandbox) error {
+		if sb.system = s; s == nil {
+			sb.system = outbox{kill: true}
+		}
+		err := sb.system.prepare(ctx, sb)
+		if err == nil && prepare != nil {
+			err = prepare(sb, ctx)
+		}
+		if err := errors.Join(err, sb.checkpoint(ctx)); err != nil {
+			return err
+		}
+		queue := sb.name + "_load"
+		_, err = sb.ch.QueueDeclare(queue, true, true, false, false, nil) // deleted when its consumer stops
+		err = errors.Join(err, sb.ch.QueueBind(queue, loadType+".#", sb.name, false, nil),
+			sb.ch.QueueBind(sb.name, liveType, sb.name, false, nil), sb.ch.QueueUnbind(sb.name, "#", sb.name, nil))
+		if err != nil {
+			return fmt.Errorf("declaring queue %s: %w", queue, err)
+		}
+		load, err := sb.consume(queue, loadCount)
+		if err != nil {
+			return err
+		}
+		defer load.stop()
+		return sb.runFlow(ctx, sb.system, liveCount, func(f *flow) error { return measure(f, load) })
+	})
 }
 
 // measureStreams writes live events and load for length, waits at most catchUpTimeout for them to arrive, and stops both consumers.

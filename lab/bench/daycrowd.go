@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -27,22 +28,22 @@ type crowdResult struct {
 	behind         int          // events of the crowd that had not arrived at the end
 }
 
-// reportCrowd measures live events beside a crowd, and adds the results to the report.
-func (b *bench) reportCrowd(ctx context.Context, c crowd, undisturbed dayResult) error {
+// report measures live events beside a crowd, and adds the results to the report.
+func (c crowd) report(ctx context.Context, b *bench, undisturbed dayResult) error {
 	r, err := b.measureCrowd(ctx, c, liveEvents)
 	if err != nil {
 		return err
 	}
-	b.plot.add(c.name, r.during.lags)
 	p99 := atMost(100)
 	if c.system == (riverJobs{}) {
 		p99 = noGoal
 	}
-	b.report.add(c.name+", live events against undisturbed, p50", "ms", percentile(r.during.lags, 50), percentile(undisturbed.live.lags, 50), noGoal)
-	b.report.add(c.name+", live events, p99", "ms", percentile(r.during.lags, 99), 0, p99)
-	b.report.add(c.name+", live events from the end of their commit, p99", "ms", percentile(r.afterCommit.lags, 99), 0, noGoal)
+	b.report.add(c.name+", live events against undisturbed, p50", "ms", kit.Percentile(r.during.lags, 50),
+		kit.Percentile(undisturbed.live.lags, 50), noGoal)
+	b.report.add(c.name+", live events, p99", "ms", kit.Percentile(r.during.lags, 99), 0, p99)
+	b.report.add(c.name+", live events from the end of their commit, p99", "ms", kit.Percentile(r.afterCommit.lags, 99), 0, noGoal)
 	if len(r.before.lags) >= 100 {
-		b.report.add(c.name+", live events before the drain, p99", "ms", percentile(r.before.lags, 99), 0, p99)
+		b.report.add(c.name+", live events before the drain, p99", "ms", kit.Percentile(r.before.lags, 99), 0, p99)
 	}
 	b.report.add(c.name+", live events missing", "events", float64(r.before.missing+r.during.missing), 0, atMost(0))
 	b.report.add(c.name+", own events", "/s", r.rate, 0, noGoal)
@@ -70,40 +71,16 @@ func (b *bench) reportCrowd(ctx context.Context, c crowd, undisturbed dayResult)
 // measureCrowd measures a crowd and the live events beside it, in a new sandbox.
 func (b *bench) measureCrowd(ctx context.Context, c crowd, live stream) (r crowdResult, err error) {
 	n := b.scaled(c.size)
-	if b.large {
-		n = b.scaled(max(c.size, c.largeSize))
+	prepare := func(sb *sandbox, ctx context.Context) error {
+		if c.prepare == nil {
+			return nil
+		}
+		return c.prepare(sb, ctx, n)
 	}
-	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		if err := sb.prepareSystem(ctx, c.system); err != nil {
-			return err
-		}
-		if c.prepare != nil {
-			if err := c.prepare(sb, ctx, n); err != nil {
-				return err
-			}
-		}
-		if err := sb.checkpoint(ctx); err != nil {
-			return err
-		}
-		if c.snapshot {
-			end, err := sb.holdTransaction(ctx, pgx.RepeatableRead, "select 1")
-			if err != nil {
-				return err
-			}
-			defer func() { _ = end() }()
-		}
-		own, err := sb.consumeLoad(n)
-		if err != nil {
-			return err
-		}
-		defer own.stop()
-		f, err := sb.begin(ctx, sb.system, live.events(maxCrowdDuration))
-		if err != nil {
-			return err
-		}
+	err = b.withTwoQueues(ctx, c.system, prepare, live.events(maxCrowdDuration), n, func(f *flow, own *consumer) error {
 		r, err = f.runCrowd(ctx, c, own, live)
 		b.log("%s: %.0f/s, %d behind; live: %s", c.name, r.rate, r.behind, r.during)
-		return errors.Join(err, f.end())
+		return err
 	})
 	return r, err
 }

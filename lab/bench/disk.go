@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // copyToPlainTable copies the events to a table that has only the columns of producers and a primary key.
@@ -20,58 +22,48 @@ const copyToPlainTable = `create view produced as
 // Inserts reuse the space of old row versions only after a vacuum. The run is too short for autovacuum, so it measures a table that is
 // vacuumed regularly, as in the long run, and one that is never vacuumed.
 func disk(ctx context.Context, b *bench) error {
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		for _, step := range []struct {
-			name    string
-			vacuums int
-			goal    goal
-		}{{"disk with regular vacuum, ", 40, atMost(1.6)}, {"disk before any vacuum, ", 0, noGoal}} {
-			err := b.withSandbox(ctx, classic, func(sb *sandbox) error {
-				if err := sb.publishSingleEvents(ctx, step.vacuums); err != nil {
-					return err
-				}
-				return sb.reportDisk(ctx, step.name, step.goal)
-			})
-			if err != nil {
+	for _, step := range []struct {
+		name    string
+		vacuums int
+		goal    goal
+	}{{"disk with regular vacuum, ", 40, atMost(1.6)}, {"disk before any vacuum, ", 0, noGoal}} {
+		err := b.withSandbox(ctx, classic, func(sb *sandbox) error {
+			if err := sb.publishSingleEvents(ctx, step.vacuums); err != nil {
 				return err
 			}
+			return sb.reportDisk(ctx, step.name, step.goal)
+		})
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // publishSingleEvents creates the outbox, writes events while a relay runs, and waits until all are PUBLISHED. Meanwhile it vacuums the table
 // the given number of times.
 func (sb *sandbox) publishSingleEvents(ctx context.Context, vacuums int) error {
 	s, length := stream{rate: 500, writers: 4}, sb.bench.scaledDuration(20*time.Second)
-	if err := sb.prepareOutbox(ctx, outbox{}, "alter table outbox.events set (autovacuum_enabled = off)"); err != nil {
-		return err
-	}
-	f, err := sb.begin(ctx, outbox{}, s.events(length))
+	err := errors.Join(outbox{}.prepare(ctx, sb), sb.exec(ctx, "alter table outbox.events set (autovacuum_enabled = off)"), sb.checkpoint(ctx))
 	if err != nil {
 		return err
 	}
-	var g errgroup.Group
-	g.Go(func() error {
-		start := now()
-		for i := range vacuums {
-			if err := sleep(ctx, start+length*time.Duration(i+1)/time.Duration(vacuums)-now()); err != nil {
-				return err
+	var inserted []time.Duration
+	err = sb.runFlow(ctx, outbox{}, s.events(length), func(f *flow) (err error) {
+		var g errgroup.Group
+		g.Go(func() (err error) {
+			for i, start := 1, now(); i <= vacuums && err == nil; i++ {
+				_ = kit.Sleep(ctx, start+length*time.Duration(i)/time.Duration(vacuums)-now())
+				err = sb.exec(ctx, "vacuum (truncate off) outbox.events")
 			}
-			if _, err := sb.db.Exec(ctx, "vacuum (truncate off) outbox.events"); err != nil {
-				return err
-			}
+			return err
+		})
+		if inserted, err = sb.writeStream(ctx, s, liveType, length); err == nil {
+			err = f.await(ctx, countInserted(inserted))
 		}
-		return nil
+		return errors.Join(err, g.Wait())
 	})
-	inserted, err := sb.writeStream(ctx, s, liveType, length)
-	if err == nil {
-		err = f.await(ctx, countInserted(inserted))
-	}
-	if err = errors.Join(err, g.Wait(), f.end()); err != nil {
-		return err
-	}
-	return sb.checkCount(ctx, "PUBLISHED", f.awaited)
+	return errors.Join(err, sb.checkCount(ctx, "PUBLISHED", 1+countInserted(inserted)))
 }
 
 func (sb *sandbox) reportDisk(ctx context.Context, name string, g goal) error {
@@ -86,7 +78,5 @@ func (sb *sandbox) reportDisk(ctx context.Context, name string, g goal) error {
 	}
 	sb.bench.report.add(name+"table and indexes, against a plain table", "B an event", total/events, plainTotal/events, g)
 	sb.bench.report.add(name+"only indexes", "B an event", indexes/events, plainIndexes/events, noGoal)
-	stats, err := sb.describeTable(ctx)
-	sb.bench.log("%s%.0f events%s", name, events, stats)
-	return err
+	return nil
 }

@@ -2,10 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // disturbance is a mishap that should not delay live events. All fields but name are optional.
@@ -17,7 +21,7 @@ type disturbance struct {
 
 	// prepare fills the table before the relay starts.
 	prepare func(sb *sandbox, ctx context.Context) error
-	// run runs in its own goroutine while events are written, and returns when ctx is done. It must not use the sandbox's connections.
+	// run runs in its own goroutine while events are written, at most until ctx is done. It must not use the sandbox's connections.
 	run func(sb *sandbox, ctx context.Context) error
 
 	undisturbed latencyGoals // for the ratio to live events alone
@@ -31,10 +35,10 @@ var unaffected = latencyGoals{p50: atMost(2), p99: atMost(3)}
 // disturbances are the parts of the scenario day. README.md describes them.
 var disturbances = []disturbance{
 	{
-		name: "snapshot", run: (*sandbox).holdSnapshot, load: stream{rate: 500, writers: 10, keys: 5},
+		name: "snapshot", run: (*sandbox).openSnapshot, load: stream{rate: 500, writers: 10, keys: 5},
 		undisturbed: unaffected, control: unaffected,
 	},
-	{name: "snapshot-river", system: riverJobs{}, run: (*sandbox).holdSnapshot, load: stream{rate: 500, writers: 10}},
+	{name: "snapshot-river", system: riverJobs{}, run: (*sandbox).openSnapshot, load: stream{rate: 500, writers: 10}},
 	{name: "distant", system: distant{}},
 	{name: "unroutable", run: (*sandbox).writeUnroutable, undisturbed: unaffected},
 	{
@@ -46,7 +50,7 @@ var disturbances = []disturbance{
 		undisturbed: unaffected, control: unaffected,
 	},
 	{
-		name: "dead-keys", prepare: (*sandbox).fillDeadKeys,
+		name: "dead-keys", prepare: (*sandbox).fillDeadKeys, run: (*sandbox).checkDeadKeys,
 		undisturbed: unaffected,
 	},
 	{
@@ -63,14 +67,12 @@ var disturbances = []disturbance{
 	{name: "full-queue-backlog", prepare: (*sandbox).fillForFullQueue, undisturbed: unaffected},
 }
 
-// holdSnapshot keeps a snapshot open, as pg_dump does.
-func (sb *sandbox) holdSnapshot(ctx context.Context) error {
-	end, err := sb.holdTransaction(context.WithoutCancel(ctx), pgx.RepeatableRead, "select 1")
-	if err != nil {
-		return err
+// openSnapshot takes a snapshot that stays open as long as the sandbox, as pg_dump does.
+func (sb *sandbox) openSnapshot(ctx context.Context) (err error) {
+	if sb.snapshot, err = pgx.Connect(ctx, sb.databaseURL); err == nil {
+		_, err = sb.snapshot.Exec(ctx, "begin isolation level repeatable read; select 1")
 	}
-	<-ctx.Done()
-	return end()
+	return err
 }
 
 // writeUnroutable inserts events for which no queue is bound.
@@ -81,98 +83,57 @@ func (sb *sandbox) writeUnroutable(ctx context.Context) error {
 
 // fillScheduledKey schedules many events of one ordering key for tomorrow.
 func (sb *sandbox) fillScheduledKey(ctx context.Context) error {
-	return sb.fillWith(ctx, sb.bench.scaled(20_000), "ordering_key, available_at", "'key 0', now() + interval '1 day'")
+	return sb.fillWith(ctx, 0, sb.bench.scaled(20_000), "ordering_key, available_at", "'key 0', now() + interval '1 day'")
 }
 
 // fillDiscardedKey creates many DISCARDED events of one ordering key.
 func (sb *sandbox) fillDiscardedKey(ctx context.Context) error {
-	n := sb.bench.scaled(2000)
-	if err := sb.fillWith(ctx, n, "ordering_key", "'key 0'"); err != nil {
-		return err
-	}
-	return sb.discardNewest(ctx, n)
+	return sb.fillDiscarded(ctx, sb.bench.scaled(2000), "'key 0'")
 }
 
-// fillDeadKeys creates many ordering keys. Half of them have a DEAD event and another that waits for it. The others have a DISCARDED event.
+// fillDiscarded creates n DISCARDED events in an empty table. key is an SQL expression.
+func (sb *sandbox) fillDiscarded(ctx context.Context, n int, key string) error {
+	return errors.Join(sb.fillWith(ctx, 0, n, "ordering_key", key),
+		sb.exec(ctx, "select outbox.discard(array(select id from outbox.events), 'benchmark')"), sb.checkCount(ctx, "DISCARDED", n))
+}
+
+// deadKeys is the number of ordering keys that have a DEAD event and another that waits for it. As many have a DISCARDED event.
+const deadKeys = 1500
+
+// fillDeadKeys gives the first events a routing key that the table accepts, but AMQP does not. So the relay makes them DEAD when it starts.
 func (sb *sandbox) fillDeadKeys(ctx context.Context) error {
-	half := sb.bench.scaled(3000) / 2
-	if sb.bench.large {
-		half = sb.bench.scaled(1_000_000) / 2
-	}
-	if err := sb.fillDead(ctx, half); err != nil {
-		return err
-	}
-	if err := sb.fillWith(ctx, half, "ordering_key", "'key ' || i"); err != nil {
-		return err
-	}
-	if err := sb.fillWith(ctx, half, "ordering_key", "'key ' || i || ' discarded'"); err != nil {
-		return err
-	}
-	if err := sb.discardNewest(ctx, half); err != nil {
-		return err
-	}
-	if err := sb.processEvents(ctx); err != nil {
-		return err
-	}
-	if err := sb.checkCount(ctx, "PENDING", half); err != nil {
-		return err
-	}
-	return sb.vacuum(ctx)
+	return errors.Join(sb.fillDiscarded(ctx, deadKeys, "'key ' || i || ' discarded'"),
+		sb.fillWith(ctx, 0, deadKeys, "ordering_key, routing_key", "'key ' || i, repeat('é', 128)"),
+		sb.fillWith(ctx, 0, deadKeys, "ordering_key", "'key ' || i"))
+}
+
+func (sb *sandbox) checkDeadKeys(ctx context.Context) error {
+	return sb.checkCount(ctx, "DEAD", deadKeys)
 }
 
 // overlapTransactions begins two transactions a second that write to another table. Each lasts 20 seconds, so after that time 40 are open.
 func (sb *sandbox) overlapTransactions(ctx context.Context) error {
 	const sessions = 40
 	length := sb.bench.scaledDuration(20 * time.Second)
-	commit, err := sb.holdTransaction(ctx, pgx.ReadCommitted, "create table other (session integer)")
-	if err != nil {
-		return err
-	}
-	if err := commit(); err != nil {
+	if err := kit.Exec(ctx, sb.databaseURL, "create table other (session integer)"); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range sessions {
 		g.Go(func() error {
-			if err := sleep(ctx, time.Duration(i)*length/sessions); err != nil {
+			if err := kit.Sleep(ctx, time.Duration(i)*length/sessions); err != nil {
 				return err
 			}
-			conn, err := pgx.Connect(ctx, sb.databaseURL)
-			if err != nil {
-				return err
-			}
-			defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-			for err == nil {
-				err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-					if _, err := tx.Exec(ctx, "insert into other values ($1)", i); err != nil {
-						return err
+			return kit.WithConn(ctx, sb.databaseURL, func(conn *pgx.Conn) (err error) {
+				for err == nil {
+					_, err = conn.Exec(ctx, fmt.Sprintf("begin; insert into other values (%d)", i))
+					if err == nil && kit.Sleep(ctx, length) == nil {
+						_, err = conn.Exec(ctx, "commit")
 					}
-					return sleep(ctx, length)
-				})
-			}
-			return err
+				}
+				return err
+			})
 		})
 	}
 	return g.Wait()
-}
-
-// holdTransaction executes the statement in a transaction that stays open until end is called, which commits it.
-func (sb *sandbox) holdTransaction(ctx context.Context, level pgx.TxIsoLevel, statement string, args ...any) (end func() error, err error) {
-	conn, err := pgx.Connect(ctx, sb.databaseURL)
-	if err != nil {
-		return nil, err
-	}
-	closeConn := func() { _ = conn.Close(context.WithoutCancel(ctx)) }
-	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
-	if err == nil {
-		_, err = tx.Exec(ctx, statement, args...)
-	}
-	if err != nil {
-		closeConn()
-		return nil, err
-	}
-	return func() error {
-		defer closeConn()
-		return tx.Commit(ctx)
-	}, nil
 }

@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -53,8 +55,8 @@ type replicated struct {
 	goal  goal
 }
 
-// reportFailure measures the longest delay if one of two processes fails, for outbox-relay and for River.
-func (b *bench) reportFailure(ctx context.Context, f failure) error {
+// report measures the longest delay if one of two processes fails, for outbox-relay and for River.
+func (f failure) report(ctx context.Context, b *bench, _ dayResult) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -83,7 +85,7 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 		return err
 	}
 	n := failoverEvents.events(failoverLength)
-	c, err := sb.consume(n + 1)
+	c, err := sb.consume(sb.name, n+1)
 	if err != nil {
 		return err
 	}
@@ -95,7 +97,7 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 	defer proxy.Close()
 	proxied := *sb
 	proxied.amqpURL = proxy.URL
-	victim, err := r.process.run(ctx, &proxied)
+	victim, err := r.process.run(&proxied)
 	if err != nil {
 		return err
 	}
@@ -104,7 +106,7 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 	if err := errors.Join(r.system.fill(ctx, sb, n, 1), c.await(ctx, 1)); err != nil {
 		return err
 	}
-	survivor, err := r.process.run(ctx, sb)
+	survivor, err := r.process.run(sb)
 	if err != nil {
 		return err
 	}
@@ -112,12 +114,12 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 	var inserted []time.Duration
 	var writers errgroup.Group
 	writers.Go(func() (err error) {
-		if err = sleep(ctx, time.Second); err == nil { // until both are connected
+		if err = kit.Sleep(ctx, time.Second); err == nil { // until both are connected
 			inserted, err = r.write(ctx, sb)
 		}
 		return err
 	})
-	if err := errors.Join(sb.awaitUnsent(ctx, victim, proxy), syscall.Kill(victim.pid, f.signal), writers.Wait()); err != nil {
+	if err := errors.Join(sb.awaitUnsent(ctx, victim, proxy), syscall.Kill(victim.PID(), f.signal), writers.Wait()); err != nil {
 		return err
 	}
 	written := now()
@@ -143,10 +145,10 @@ func (sb *sandbox) awaitUnsent(ctx context.Context, victim *relayProcess, proxy 
 	var inFlight string
 	err := sb.db.QueryRow(ctx, `select case when to_regclass('river_job') is not null then $1
 		when to_regclass('outbox.owner') is not null then $2 else $3 end`, riverInFlight, ownerInFlight, sharerInFlight).Scan(&inFlight)
-	err = errors.Join(err, sleep(ctx, 3*time.Second))
+	err = errors.Join(err, kit.Sleep(ctx, 3*time.Second))
 	proxy.Stall()
 	for stalledAt, found := time.Now(), false; err == nil && !found; {
-		err = errors.Join(sleep(ctx, 10*time.Millisecond), sb.db.QueryRow(ctx, inFlight, victim.pid, stalledAt).Scan(&found))
+		err = errors.Join(kit.Sleep(ctx, 10*time.Millisecond), sb.db.QueryRow(ctx, inFlight, victim.PID(), stalledAt).Scan(&found))
 	}
 	if err != nil {
 		return fmt.Errorf("waiting for an event in flight: %w", err)

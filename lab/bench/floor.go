@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // measureLatencyFloor returns the median latency of only a NOTIFY, plus that of only a publish, in milliseconds. It takes a third of the
@@ -22,7 +24,7 @@ func (b *bench) measureLatencyFloor(ctx context.Context, w workload) (floor floa
 			return err
 		}
 		publish, err := sb.measurePublish(ctx, w)
-		floor = percentile(notify, 50) + percentile(publish, 50)
+		floor = kit.Percentile(notify, 50) + kit.Percentile(publish, 50)
 		b.log("floor at %d/s: NOTIFY %s, publish %s", w.rate, formatPercentiles(notify), formatPercentiles(publish))
 		return err
 	})
@@ -61,7 +63,7 @@ func (sb *sandbox) measureNotify(ctx context.Context, w workload) ([]float64, er
 	committing, err := sb.write(ctx, w, func(ctx context.Context, tx pgx.Tx, payload []byte) error {
 		n, _ := parseNumber(payload)
 		_, err := tx.Exec(ctx, "with event as (insert into plain (payload) values ($1)) select pg_notify('floor', $2)",
-			payload, fmt.Sprintf(`"n":%d;`, n))
+			payload, fmt.Sprintf(`"n":%d`, n))
 		return err
 	})
 	if err != nil {
@@ -75,15 +77,11 @@ func (sb *sandbox) measureNotify(ctx context.Context, w workload) ([]float64, er
 
 // measurePublish returns the times in milliseconds from publishing a message, on a channel with confirms, until it arrives at the consumer.
 func (sb *sandbox) measurePublish(ctx context.Context, w workload) ([]float64, error) {
-	consumer, err := sb.consume(w.events())
+	consumer, err := sb.consume(sb.name, w.events())
 	if err != nil {
 		return nil, err
 	}
 	defer consumer.stop()
-	ch, err := sb.confirmChannel()
-	if err != nil {
-		return nil, err
-	}
 	sending := make([]time.Duration, w.events())
 	period := time.Second / time.Duration(w.rate)
 	start := now()
@@ -91,7 +89,7 @@ func (sb *sandbox) measurePublish(ctx context.Context, w workload) ([]float64, e
 		time.Sleep(start + period*time.Duration(n) - now())
 		body := payload(n)
 		sending[n] = now()
-		if _, err := ch.PublishWithDeferredConfirm(sb.name, "order.created", true, false, message(n, body)); err != nil {
+		if _, err := sb.ch.PublishWithDeferredConfirm(sb.name, "order.created", true, false, message(n, body)); err != nil {
 			return nil, err
 		}
 	}
@@ -100,14 +98,6 @@ func (sb *sandbox) measurePublish(ctx context.Context, w workload) ([]float64, e
 	}
 	consumer.stop()
 	return lagsOf(sending, consumer.at), nil
-}
-
-func (sb *sandbox) confirmChannel() (*amqp.Channel, error) {
-	ch, err := sb.broker.Channel()
-	if err != nil {
-		return nil, err
-	}
-	return ch, ch.Confirm(false)
 }
 
 // message returns a message with the same properties and headers as those of outbox-relay.
@@ -127,21 +117,17 @@ func message(n int, body []byte) amqp.Publishing {
 // and the last arrival at the consumer, in messages per second.
 func (sb *sandbox) measurePipelinedPublish(ctx context.Context, n int) (float64, error) {
 	const window = 2000
-	consumer, err := sb.consume(n)
+	consumer, err := sb.consume(sb.name, n)
 	if err != nil {
 		return 0, err
 	}
 	defer consumer.stop()
-	ch, err := sb.confirmChannel()
-	if err != nil {
-		return 0, err
-	}
 	sent := make(chan *amqp.DeferredConfirmation, window)
 	g, publishing := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		defer close(sent)
 		for i := range n {
-			confirm, err := ch.PublishWithDeferredConfirm(sb.name, "order.created", true, false, message(i, payload(i)))
+			confirm, err := sb.ch.PublishWithDeferredConfirm(sb.name, "order.created", true, false, message(i, payload(i)))
 			if err != nil {
 				return err
 			}
@@ -155,8 +141,8 @@ func (sb *sandbox) measurePipelinedPublish(ctx context.Context, n int) (float64,
 	})
 	g.Go(func() error {
 		for confirm := range sent {
-			if acked, err := confirm.WaitContext(publishing); err != nil || !acked {
-				return fmt.Errorf("a message was not confirmed: %w", err)
+			if err := kit.AwaitConfirms(publishing, confirm); err != nil {
+				return err
 			}
 		}
 		return nil

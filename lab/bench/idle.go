@@ -1,12 +1,14 @@
 package main
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // idle measures the statements and the CPU time of a relay that has no events to publish. It counts the statements in PostgreSQL's log,
@@ -25,61 +27,29 @@ func (b *bench) measureIdle(ctx context.Context, name string, maxStatements floa
 		if err := (outbox{}).prepare(ctx, sb); err != nil {
 			return err
 		}
-		for _, statement := range []string{
-			"alter system set log_statement = 'all'", "alter system set log_line_prefix = '%a: '", "select pg_reload_conf()",
-		} {
-			if _, err := sb.db.Exec(ctx, statement); err != nil {
-				return err
-			}
+		err := kit.Exec(ctx, sb.databaseURL, "alter database "+sb.name+" set log_statement = 'all'",
+			"alter system set log_line_prefix = '%a: '", "select pg_reload_conf()")
+		if err != nil {
+			return err
 		}
-		r, err := outbox{flags: flags}.run(ctx, sb)
+		r, err := outbox{flags: flags}.run(sb)
 		if err != nil {
 			return err
 		}
 		time.Sleep(12 * time.Second) // until the relay is idle
-		statements, err := sb.countStatements()
-		if err != nil {
-			return err
-		}
-		cpu, err := cpuTime(r.pid, false)
-		if err != nil {
-			return err
-		}
+		before, err1 := b.countStatements()
+		cpu := cpuTime(r.PID())
 		time.Sleep(length)
-		cpuAfter, err := cpuTime(r.pid, false)
-		if err != nil {
-			return err
-		}
-		after, err := sb.countStatements()
-		if err != nil {
-			return err
-		}
-		minutes := length.Minutes()
-		b.report.add(name+", statements a minute", "", float64(after-statements)/minutes, 0, atMost(maxStatements))
-		b.report.add(name+", CPU of the relay", "% of a core", (cpuAfter-cpu).Seconds()/length.Seconds()*100, 0, atMost(0.1))
-		for _, statement := range []string{"alter system reset all", "select pg_reload_conf()"} {
-			if _, err := sb.db.Exec(ctx, statement); err != nil {
-				return err
-			}
-		}
-		return r.stop()
+		cpu = cpuTime(r.PID()) - cpu
+		after, err2 := b.countStatements()
+		b.report.add(name+", statements a minute", "", float64(after-before)/length.Minutes(), 0, atMost(maxStatements))
+		b.report.add(name+", CPU of the relay", "% of a core", percentOfACore(cpu, length), 0, atMost(0.1))
+		return errors.Join(err1, err2, r.stop())
 	})
 }
 
 // countStatements returns the number of statements of relays in PostgreSQL's log.
-func (sb *sandbox) countStatements() (n int, err error) {
-	f, err := os.Open(filepath.Join(sb.bench.stack.Dir, "postgres.log"))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = f.Close() }()
-	lines := bufio.NewScanner(f)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		name, rest, _ := strings.Cut(lines.Text(), ": LOG:")
-		if strings.HasPrefix(name, "outbox-relay ") && (strings.Contains(rest, "statement:") || strings.Contains(rest, "execute ")) {
-			n++
-		}
-	}
-	return n, lines.Err()
+func (b *bench) countStatements() (int, error) {
+	log, err := os.ReadFile(filepath.Join(b.stack.Dir, "postgres.log"))
+	return len(regexp.MustCompile(`(?m)^outbox-relay .*: LOG: +(statement:|execute )`).FindAllIndex(log, -1)), err
 }

@@ -2,9 +2,10 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // latency measures the time from just before COMMIT is sent until the message arrives at the consumer. The floor is the time of only a
@@ -15,74 +16,55 @@ func latency(ctx context.Context, b *bench) error {
 		p50, p99 goal
 	}{{200, atMost(1.4), atMost(4)}, {2000, atMost(3), noGoal}} {
 		w := workload{writers: 4, rate: step.rate, length: b.scaledDuration(15 * time.Second)}
-		err := b.eachRound(ctx, func(ctx context.Context) error {
-			before, err := b.measureLatencyFloor(ctx, w)
-			if err != nil {
-				return fmt.Errorf("the floor: %w", err)
-			}
-			lags, err := b.measureLatency(ctx, outbox{}, w)
-			if err != nil {
-				return err
-			}
-			after, err := b.measureLatencyFloor(ctx, w)
-			if err != nil {
-				return fmt.Errorf("the floor: %w", err)
-			}
-			floor := (before + after) / 2
-			name := fmt.Sprintf("latency at %d/s, ", step.rate)
-			b.report.add(name+"p50", "ms", percentile(lags, 50), floor, step.p50)
-			b.report.add(name+"p99", "ms", percentile(lags, 99), floor, step.p99)
-			b.report.add(name+"max", "ms", percentile(lags, 100), floor, noGoal)
-			return nil
-		})
+		before, err := b.measureLatencyFloor(ctx, w)
+		if err != nil {
+			return fmt.Errorf("the floor: %w", err)
+		}
+		lags, err := b.measureLatency(ctx, outbox{}, w)
 		if err != nil {
 			return err
 		}
+		after, err := b.measureLatencyFloor(ctx, w)
+		if err != nil {
+			return fmt.Errorf("the floor: %w", err)
+		}
+		floor := (before + after) / 2
+		name := fmt.Sprintf("latency at %d/s, ", step.rate)
+		b.report.add(name+"p50", "ms", kit.Percentile(lags, 50), floor, step.p50)
+		b.report.add(name+"p99", "ms", kit.Percentile(lags, 99), floor, step.p99)
+		b.report.add(name+"max", "ms", kit.Percentile(lags, 100), floor, noGoal)
 	}
 	return nil
 }
 
 // measureLatency measures a system in a new sandbox, and returns the latency of each event in milliseconds.
 func (b *bench) measureLatency(ctx context.Context, c system, w workload) (lags []float64, err error) {
-	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		if err := c.prepare(ctx, sb); err != nil {
-			return err
-		}
-		f, err := sb.begin(ctx, c, w.events())
+	err = b.withFlow(ctx, c, w.events(), func(f *flow) error {
+		committing, err := f.sandbox.write(ctx, w, c.insert)
 		if err != nil {
+			return fmt.Errorf("writing: %w", err)
+		}
+		if err := f.await(ctx, len(committing)); err != nil {
 			return err
 		}
-		lags, err = f.latency(ctx, w)
-		return errors.Join(err, f.end())
+		lags = lagsOf(committing, f.consumer.at)
+		b.log("latency at %d/s, %s: %s", w.rate, c.name(), formatPercentiles(lags))
+		return nil
 	})
 	return lags, err
-}
-
-// latency writes the events of the workload, waits until they arrive, and returns the latency of each in milliseconds.
-func (f *flow) latency(ctx context.Context, w workload) ([]float64, error) {
-	committing, err := f.sandbox.write(ctx, w, f.system.insert)
-	if err != nil {
-		return nil, fmt.Errorf("writing: %w", err)
-	}
-	if err := f.await(ctx, len(committing)); err != nil {
-		return nil, err
-	}
-	lags := lagsOf(committing, f.consumer.at)
-	f.sandbox.bench.log("latency at %d/s, %s: %s", w.rate, f.system.name(), formatPercentiles(lags))
-	return lags, nil
 }
 
 // lagsOf returns the differences between from and to in milliseconds.
 func lagsOf(from, to []time.Duration) []float64 {
 	lags := make([]float64, len(from))
 	for i := range from {
-		lags[i] = float64(to[i]-from[i]) / float64(time.Millisecond)
+		lags[i] = kit.Milliseconds(to[i] - from[i])
 	}
 	return lags
 }
 
 // formatPercentiles formats the percentiles of latencies for the log.
 func formatPercentiles(lags []float64) string {
-	return fmt.Sprintf("p50 %.2f, p90 %.2f, p99 %.2f, max %.2f ms", percentile(lags, 50), percentile(lags, 90),
-		percentile(lags, 99), percentile(lags, 100))
+	return fmt.Sprintf("p50 %.2f, p90 %.2f, p99 %.2f, max %.2f ms", kit.Percentile(lags, 50), kit.Percentile(lags, 90),
+		kit.Percentile(lags, 99), kit.Percentile(lags, 100))
 }

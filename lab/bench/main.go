@@ -27,7 +27,7 @@ import (
 
 type scenario struct {
 	name string
-	run  func(ctx context.Context, b *bench) error
+	run  func(ctx context.Context, b *bench) error // measures one round
 }
 
 // scenarios are the measurements, in the order in which they run.
@@ -35,16 +35,11 @@ var scenarios = []scenario{
 	{"latency", latency},
 	{"drain", drain},
 	{"idle", idle},
-	{"writers", writers},
-	{"ordered", ordered},
 	{"commits", commits},
-	{"several", several},
 	{"overload", overload},
-	{"memory", memory},
 	{"disk", disk},
 	{"day", day},
 	{"tenants", tenants},
-	{"shards", shards},
 	{"peers", peers},
 	{"compare", compare},
 }
@@ -60,14 +55,12 @@ func run() int {
 		return 1
 	}
 	var b bench
-	selected := flag.String("run", "", "run only scenarios whose name matches this regular expression; a second one after a slash selects parts: day/snapshot")
+	selected := flag.String("run", "", "regular expression that selects scenarios; a second one after a slash selects parts: day/snapshot")
 	flag.IntVar(&b.rounds, "rounds", 3, "rounds, of which the medians are printed")
 	flag.BoolVar(&b.quick, "quick", false, "a tenth of the size: to see that it works, not for figures")
-	flag.BoolVar(&b.large, "large", false, "the largest sizes, too: some minutes and some gigabytes more")
 	flag.DurationVar(&b.duration, "duration", 30*time.Second, "how long each disturbance of the scenario day lasts")
 	flag.StringVar(&b.relay, "relay", "", "outbox-relay program to measure; default: built from the module beside this one")
 	flag.StringVar(&b.against, "against", "", "another outbox-relay program: only scenario compare, which sets the two side by side")
-	flag.StringVar(&b.plotFile, "plot", "", "SVG file to which the scenario day draws its latencies")
 	flag.Usage = func() {
 		fmt.Fprintf(flag.CommandLine.Output(), "usage: bench [flags] [-- flags of outbox-relay run]\n\nscenarios: %s\n\n", names())
 		flag.PrintDefaults()
@@ -112,19 +105,17 @@ func names() string {
 type bench struct {
 	rounds     int
 	quick      bool
-	large      bool
 	duration   time.Duration
 	parts      *regexp.Regexp // selects the parts of scenarios that have any
 	relay      string
 	against    string
 	relayFlags []string
-	plotFile   string
 
 	stack  *stack.Stack
 	dir    string
 	report report
-	plot   plot
-	places int
+	round  int // begins with 0
+	names  int // how many names nextName has returned
 }
 
 func (b *bench) run(ctx context.Context, pattern *regexp.Regexp) (err error) {
@@ -154,7 +145,9 @@ func (b *bench) run(ctx context.Context, pattern *regexp.Regexp) (err error) {
 	b.report.begin(ctx, b)
 	for _, s := range selected {
 		began := time.Now()
-		err := s.run(ctx, b)
+		for b.round = 0; b.round < b.rounds && err == nil; b.round++ {
+			err = s.run(ctx, b)
+		}
 		b.report.print()
 		b.log("%s took %s", s.name, time.Since(began).Round(time.Second))
 		if err != nil {
@@ -185,12 +178,8 @@ func (b *bench) scaledDuration(d time.Duration) time.Duration {
 	return d
 }
 
-// eachRound calls measure once for each of -rounds.
-func (b *bench) eachRound(ctx context.Context, measure func(ctx context.Context) error) error {
-	for range b.rounds {
-		if err := measure(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
+// nextName returns a new name for a database or a file.
+func (b *bench) nextName() string {
+	b.names++
+	return fmt.Sprint("bench_", b.names)
 }

@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"os"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -22,28 +22,23 @@ var overloadEvents = stream{rate: 200, writers: 4, keys: 20}
 // events must arrive even if it does.
 func overload(ctx context.Context, b *bench) error {
 	length := b.scaledDuration(time.Minute)
-	return b.eachRound(ctx, func(ctx context.Context) error {
-		return b.withSandbox(ctx, classic, func(sb *sandbox) error {
-			pair := relays{n: 2}
-			if err := pair.prepare(ctx, sb); err != nil {
-				return err
-			}
-			f, err := sb.begin(ctx, pair, overloadEvents.events(length))
-			if err != nil {
-				return err
-			}
-			return errors.Join(f.reportOverload(ctx, length), f.end())
-		})
+	return b.withFlow(ctx, outbox{}, overloadEvents.events(length), func(f *flow) error {
+		standby, err := outbox{}.run(f.sandbox)
+		if err != nil {
+			return err
+		}
+		time.Sleep(time.Second) // until it stands by
+		return errors.Join(f.reportOverload(ctx, length, standby), standby.stop())
 	})
 }
 
 // reportOverload writes events beside busy processes, which run until all events have arrived.
-func (f *flow) reportOverload(ctx context.Context, length time.Duration) error {
+func (f *flow) reportOverload(ctx context.Context, length time.Duration, standby *relayProcess) error {
 	b := f.sandbox.bench
-	ownersBefore, err := f.running.(relayProcesses).countOwners()
-	if err != nil {
-		return err
+	countOwners := func() int {
+		return strings.Count(fmt.Sprint(f.running.(*relayProcess).Log(), standby.Log()), "this relay owns the outbox")
 	}
+	ownersBefore := countOwners()
 	for range busyProcessesPerCPU * runtime.NumCPU() {
 		busy, err := child.Start(exec.Command("sh", "-c", "while :; do :; done"), "busy loop", filepath.Join(b.dir, "busy.log"), func(error) {})
 		if err != nil {
@@ -61,24 +56,11 @@ func (f *flow) reportOverload(ctx context.Context, length time.Duration) error {
 	}
 	f.consumer.stop()
 	r := summarizeStream(inserted, f.consumer.at, written, now())
-	owners, err := f.running.(relayProcesses).countOwners()
 	const name = "2 relays on an overloaded machine"
-	b.report.add(name+", changes of owner", "", float64(owners-ownersBefore), 0, noGoal)
+	b.report.add(name+", changes of owner", "", float64(countOwners()-ownersBefore), 0, noGoal)
 	b.report.add(name+", events written", "events", float64(len(r.lags)), 0, noGoal)
 	b.report.add(name+", events missing", "events", float64(r.missing), 0, atMost(0))
 	b.report.add(name+", copies of events", "messages", float64(f.consumer.duplicates.Load()), 0, noGoal)
 	b.report.addLatency(name, r.lags, nil, latencyGoals{})
-	return err
-}
-
-// countOwners returns how often one of the relays has become the owner, according to their logs.
-func (r relayProcesses) countOwners() (n int, err error) {
-	for _, one := range r {
-		log, err := os.ReadFile(one.log)
-		if err != nil {
-			return 0, err
-		}
-		n += strings.Count(string(log), "this relay owns the outbox")
-	}
-	return n, nil
+	return nil
 }

@@ -2,11 +2,12 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // notifyLoop is a simple outbox, as many tutorials describe it: a trigger notifies for each insert, and a loop selects a hundred rows,
@@ -39,39 +40,25 @@ func (notifyLoop) fill(ctx context.Context, sb *sandbox, from, n int) error {
 }
 
 func (notifyLoop) start(ctx context.Context, sb *sandbox) (running, error) {
-	listener, err := pgx.Connect(ctx, sb.databaseURL)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := listener.Exec(ctx, "listen events"); err != nil {
-		return nil, err
-	}
-	conn, err := pgx.Connect(ctx, sb.databaseURL)
-	if err != nil {
-		return nil, err
-	}
 	ch, err := sb.confirmChannel()
 	if err != nil {
 		return nil, err
 	}
 	return startBackground(ctx, func(ctx context.Context) error {
-		defer func() {
-			_ = listener.Close(context.WithoutCancel(ctx))
-			_ = conn.Close(context.WithoutCancel(ctx))
-			_ = ch.Close()
-		}()
-		for ctx.Err() == nil {
-			n, err := publishBatch(ctx, conn, ch, sb.name)
-			if err != nil {
+		return kit.WithConn(ctx, sb.databaseURL, func(listener *pgx.Conn) error {
+			return kit.WithConn(ctx, sb.databaseURL, func(conn *pgx.Conn) error {
+				_, err := listener.Exec(ctx, "listen events")
+				for err == nil && ctx.Err() == nil {
+					var n int
+					if n, err = publishBatch(ctx, conn, ch, sb.name); n == 0 {
+						waiting, cancel := context.WithTimeout(ctx, time.Second)
+						_, _ = listener.WaitForNotification(waiting) // after an error or a timeout select again, too
+						cancel()
+					}
+				}
 				return err
-			}
-			if n == 0 {
-				waiting, cancel := context.WithTimeout(ctx, time.Second)
-				_, _ = listener.WaitForNotification(waiting) // after an error or a timeout select again, too
-				cancel()
-			}
-		}
-		return nil
+			})
+		})
 	}), nil
 }
 
@@ -102,8 +89,8 @@ func publishBatch(ctx context.Context, conn *pgx.Conn, ch *amqp.Channel, exchang
 		if err != nil {
 			return 0, err
 		}
-		if acked, err := confirm.WaitContext(ctx); err != nil || !acked {
-			return 0, fmt.Errorf("a message was not confirmed: %w", err)
+		if err := kit.AwaitConfirms(ctx, confirm); err != nil {
+			return 0, err
 		}
 	}
 	if _, err := tx.Exec(ctx, "update events set published_at = now() where id = any($1)", ids); err != nil {

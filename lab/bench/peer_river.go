@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"log/slog"
 	"os"
 	"strconv"
@@ -15,6 +14,8 @@ import (
 	"github.com/riverqueue/river"
 	"github.com/riverqueue/river/riverdriver/riverpgxv5"
 	"github.com/riverqueue/river/rivermigrate"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // riverJobs inserts a River job for each event. The worker publishes the event, and waits for the confirm. There are a thousand workers,
@@ -46,35 +47,43 @@ type publishArgs struct {
 
 func (publishArgs) Kind() string { return "publish" }
 
-// inserter returns a client that only inserts jobs, in the caller's transactions.
-func (riverJobs) inserter() (*river.Client[pgx.Tx], error) {
-	return river.NewClient(riverpgxv5.New(nil), &river.Config{Logger: quiet})
+// newRiverInserter returns a client that only inserts jobs, in the caller's transactions. It notifies at most every 100 ms.
+func newRiverInserter() *river.Client[pgx.Tx] {
+	client, _ := river.NewClient(riverpgxv5.New(nil), &river.Config{Logger: quiet}) // only a wrong Config is an error
+	return client
 }
 
-func (r riverJobs) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
-	client, err := r.inserter()
-	if err != nil {
-		return err
-	}
-	_, err = client.InsertTx(ctx, tx, publishArgs{payload}, nil)
+// insert uses a new client, so that each transaction notifies, and no job waits for River's poll.
+func (riverJobs) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
+	return riverWithCooldown{client: newRiverInserter()}.insert(ctx, tx, payload)
+}
+
+// riverWithCooldown is riverJobs with one client for all inserts, so that few transactions notify. This is River's default.
+type riverWithCooldown struct {
+	riverJobs
+	client *river.Client[pgx.Tx]
+}
+
+func (riverWithCooldown) name() string { return "River, notifying at most every 100 ms" }
+
+func (r riverWithCooldown) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
+	_, err := r.client.InsertTx(ctx, tx, publishArgs{payload}, nil)
 	return err
 }
 
-func (r riverJobs) fill(ctx context.Context, sb *sandbox, from, n int) error {
-	client, err := r.inserter()
-	if err != nil {
-		return err
-	}
+func (riverJobs) fill(ctx context.Context, sb *sandbox, from, n int) error {
 	return insertInChunks(from, n, func(from, to int) error {
-		var jobs []river.InsertManyParams
-		for _, payload := range payloads(from, to) {
-			jobs = append(jobs, river.InsertManyParams{Args: publishArgs{payload}})
-		}
-		return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error {
-			_, err := client.InsertManyFastTx(ctx, tx, jobs)
-			return err
-		})
+		return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error { return insertJobs(ctx, tx, river.QueueDefault, payloads(from, to, payloadSize)) })
 	})
+}
+
+func insertJobs(ctx context.Context, tx pgx.Tx, queue string, payloads [][]byte) error {
+	var jobs []river.InsertManyParams
+	for _, payload := range payloads {
+		jobs = append(jobs, river.InsertManyParams{Args: publishArgs{payload}, InsertOpts: &river.InsertOpts{Queue: queue}})
+	}
+	_, err := newRiverInserter().InsertManyFastTx(ctx, tx, jobs)
+	return err
 }
 
 // riverLoadQueue is River's queue for events of loadType. It has workers of its own, so that live events do not wait for them. Their number
@@ -82,11 +91,8 @@ func (r riverJobs) fill(ctx context.Context, sb *sandbox, from, n int) error {
 const riverLoadQueue, riverLoadWorkers = "load", 400
 
 // commitJob commits the job for event n of a stream.
-func (r riverJobs) commitJob(ctx context.Context, conn *pgx.Conn, eventType string, n int) error {
-	client, err := r.inserter()
-	if err != nil {
-		return err
-	}
+func (riverJobs) commitJob(ctx context.Context, conn *pgx.Conn, eventType string, n int) error {
+	client := newRiverInserter()
 	var opts river.InsertOpts
 	if eventType == loadType {
 		opts.Queue = riverLoadQueue
@@ -99,19 +105,9 @@ func (r riverJobs) commitJob(ctx context.Context, conn *pgx.Conn, eventType stri
 
 // insertRiverCrowd inserts n jobs into riverLoadQueue, in one transaction.
 func (sb *sandbox) insertRiverCrowd(ctx context.Context, n int) error {
-	client, err := riverJobs{}.inserter()
-	if err != nil {
-		return err
-	}
-	opts := &river.InsertOpts{Queue: riverLoadQueue}
 	return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error {
 		return insertInChunks(0, n, func(from, to int) error {
-			var jobs []river.InsertManyParams
-			for i := from; i <= to; i++ {
-				jobs = append(jobs, river.InsertManyParams{Args: publishArgs{sizedPayload(i, streamPayloadSize)}, InsertOpts: opts})
-			}
-			_, err := client.InsertManyFastTx(ctx, tx, jobs)
-			return err
+			return insertJobs(ctx, tx, riverLoadQueue, payloads(from, to, streamPayloadSize))
 		})
 	})
 }
@@ -131,17 +127,7 @@ func (w *publishWorker) Work(ctx context.Context, job *river.Job[publishArgs]) e
 	if err != nil {
 		return err
 	}
-	if acked, err := confirm.WaitContext(ctx); err != nil || !acked {
-		return fmt.Errorf("a message was not confirmed: %w", err)
-	}
-	return nil
-}
-
-// riverRunning is a running River client.
-type riverRunning struct {
-	client *river.Client[pgx.Tx]
-	pool   *pgxpool.Pool
-	ch     *amqp.Channel
+	return kit.AwaitConfirms(ctx, confirm)
 }
 
 func (riverJobs) start(ctx context.Context, sb *sandbox) (running, error) {
@@ -165,13 +151,10 @@ func (riverJobs) start(ctx context.Context, sb *sandbox) (running, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &riverRunning{client, pool, ch}, client.Start(context.WithoutCancel(ctx))
-}
-
-func (r *riverRunning) stop() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	defer r.pool.Close()
-	defer func() { _ = r.ch.Close() }()
-	return r.client.Stop(ctx)
+	return stopFunc(func() error {
+		defer pool.Close()
+		stopping, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+		defer cancel()
+		return client.Stop(stopping)
+	}), client.Start(context.WithoutCancel(ctx))
 }

@@ -64,7 +64,7 @@ func (w watermillForwarder) insert(ctx context.Context, tx pgx.Tx, payload []byt
 
 func (w watermillForwarder) fill(ctx context.Context, sb *sandbox, from, n int) error {
 	return insertInChunks(from, n, func(from, to int) error {
-		return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error { return w.publish(ctx, tx, payloads(from, to)...) })
+		return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) error { return w.publish(ctx, tx, payloads(from, to, payloadSize)...) })
 	})
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // report is the table of results. Each round adds a value to the lines of its scenario. The lines are printed at the end of the scenario.
@@ -70,7 +72,7 @@ func (r *report) print() {
 }
 
 func (l *line) String() string {
-	measured, against, ratio := l.measure(l.values), "", ""
+	measured, against, ratio := l.measure(), "", ""
 	verdict := l.values
 	if l.against[0] != 0 {
 		ratios := make([]float64, len(l.values))
@@ -84,27 +86,26 @@ func (l *line) String() string {
 	return fmt.Sprintf("| %s | %s | %s | %s | %s |", l.workload, measured, against, ratio, l.goal.judge(median(verdict)))
 }
 
-func (l *line) measure(values []float64) string {
-	s := number(median(values)) + " " + l.unit
-	if len(values) > 1 {
-		s += fmt.Sprintf(" (%s to %s)", number(slices.Min(values)), number(slices.Max(values)))
+func (l *line) measure() string {
+	s := number(median(l.values)) + " " + l.unit
+	if len(l.values) > 1 {
+		s += fmt.Sprintf(" (%s to %s)", number(slices.Min(l.values)), number(slices.Max(l.values)))
 	}
 	return s
 }
 
 func (g goal) judge(v float64) string {
-	switch {
-	case g == noGoal:
+	if g == noGoal {
 		return ""
-	case g.atMost && v <= g.limit:
-		return fmt.Sprintf("≤ %v ✓", g.limit)
-	case g.atMost:
-		return fmt.Sprintf("≤ %v ✗", g.limit)
-	case v >= g.limit:
-		return fmt.Sprintf("≥ %v ✓", g.limit)
-	default:
-		return fmt.Sprintf("≥ %v ✗", g.limit)
 	}
+	relation, isMet := "≥", v >= g.limit
+	if g.atMost {
+		relation, isMet = "≤", v <= g.limit
+	}
+	if isMet {
+		return fmt.Sprintf("%s %v ✓", relation, g.limit)
+	}
+	return fmt.Sprintf("%s %v ✗", relation, g.limit)
 }
 
 // number formats v with three significant digits, or without decimals if it is larger.
@@ -122,16 +123,4 @@ func number(v float64) string {
 }
 
 // median returns the median, and does not change the order of the values.
-func median(values []float64) float64 { return percentile(values, 50) }
-
-// percentile returns a percentile by the nearest-rank method, and does not change the order of the values.
-func percentile(values []float64, p float64) float64 {
-	if len(values) == 0 {
-		return 0
-	}
-	sorted := slices.Sorted(slices.Values(values))
-	if p == 50 && len(sorted)%2 == 0 {
-		return (sorted[len(sorted)/2-1] + sorted[len(sorted)/2]) / 2
-	}
-	return sorted[min(int(p/100*float64(len(sorted))), len(sorted)-1)]
-}
+func median(values []float64) float64 { return kit.Percentile(values, 50) }

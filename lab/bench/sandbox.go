@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
-	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 const (
@@ -24,67 +25,77 @@ type sandbox struct {
 	databaseURL string
 	amqpURL     string
 	db          *pgx.Conn
+	snapshot    *pgx.Conn // nil unless openSnapshot was called
 	broker      *amqp.Connection
-	system      system // receives the events of streams; nil means outbox-relay
+	ch          *amqp.Channel // with confirms
+	system      system        // receives the events of streams; nil means outbox-relay
 }
 
 // withSandbox creates a sandbox, calls measure, and removes the sandbox.
 func (b *bench) withSandbox(ctx context.Context, queueType string, measure func(*sandbox) error) (err error) {
-	b.places++
-	sb := &sandbox{bench: b, name: "bench_" + strconv.Itoa(b.places), amqpURL: b.stack.AMQPURL}
-	admin, err := pgx.Connect(ctx, b.stack.DatabaseURL)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = admin.Close(context.WithoutCancel(ctx)) }()
-	if _, err := admin.Exec(ctx, "create database "+sb.name); err != nil {
+	sb := &sandbox{bench: b, name: b.nextName(), amqpURL: b.stack.AMQPURL}
+	if sb.databaseURL, err = b.createDatabase(ctx, sb.name); err != nil {
 		return err
 	}
 	defer func() {
-		_, dropErr := admin.Exec(context.WithoutCancel(ctx), "drop database "+sb.name+" with (force)")
-		err = errors.Join(err, dropErr)
+		err = errors.Join(err, kit.Exec(context.WithoutCancel(ctx), b.stack.DatabaseURL, "drop database "+sb.name+" with (force)"))
 	}()
-	u, err := url.Parse(b.stack.DatabaseURL)
-	if err != nil {
-		return err
-	}
-	u.Path = "/" + sb.name
-	sb.databaseURL = u.String()
 	if sb.db, err = pgx.Connect(ctx, sb.databaseURL); err != nil {
 		return err
 	}
-	defer func() { _ = sb.db.Close(context.WithoutCancel(ctx)) }()
+	defer func() {
+		_ = sb.db.Close(context.WithoutCancel(ctx))
+		if sb.snapshot != nil {
+			_ = sb.snapshot.Close(context.WithoutCancel(ctx))
+		}
+	}()
 
-	if sb.broker, err = amqp.Dial(b.stack.AMQPURL); err != nil {
+	if sb.broker, err = amqp.Dial(sb.amqpURL); err != nil {
 		return err
 	}
 	defer func() { _ = sb.broker.Close() }()
-	ch, err := sb.broker.Channel()
-	if err != nil {
+	if sb.ch, err = sb.confirmChannel(); err != nil {
 		return err
 	}
-	if err := sb.declare(ch, queueType); err != nil {
+	if err := kit.DeclareQueue(sb.ch, sb.name, sb.name, "#", amqp.Table{amqp.QueueTypeArg: queueType}); err != nil {
 		return fmt.Errorf("declaring exchange and queue: %w", err)
 	}
 	defer func() {
-		_, deleteErr := ch.QueueDelete(sb.name, false, false, false)
-		err = errors.Join(err, deleteErr, ch.ExchangeDelete(sb.name, false, false))
+		_, deleteErr := sb.ch.QueueDelete(sb.name, false, false, false)
+		err = errors.Join(err, deleteErr, sb.ch.ExchangeDelete(sb.name, false, false))
 	}()
 	return measure(sb)
 }
 
-func (sb *sandbox) declare(ch *amqp.Channel, queueType string) error {
-	if err := ch.ExchangeDeclare(sb.name, amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
-		return err
+// createDatabase creates a database, and returns its URL.
+func (b *bench) createDatabase(ctx context.Context, name string) (string, error) {
+	return strings.Replace(b.stack.DatabaseURL, "/postgres?", "/"+name+"?", 1), kit.Exec(ctx, b.stack.DatabaseURL, "create database "+name)
+}
+
+func (sb *sandbox) confirmChannel() (*amqp.Channel, error) {
+	ch, err := sb.broker.Channel()
+	if err != nil {
+		return nil, err
 	}
-	if _, err := ch.QueueDeclare(sb.name, true, false, false, false, amqp.Table{amqp.QueueTypeArg: queueType}); err != nil {
-		return err
-	}
-	return ch.QueueBind(sb.name, "#", sb.name, false, nil)
+	return ch, ch.Confirm(false)
+}
+
+func (sb *sandbox) exec(ctx context.Context, statement string, args ...any) error {
+	_, err := sb.db.Exec(ctx, statement, args...)
+	return err
 }
 
 // checkpoint writes all changes to disk, so that earlier writes do not slow down the next measurement.
-func (sb *sandbox) checkpoint(ctx context.Context) error {
-	_, err := sb.db.Exec(ctx, "checkpoint")
-	return err
+func (sb *sandbox) checkpoint(ctx context.Context) error { return sb.exec(ctx, "checkpoint") }
+
+// checkCount returns an error unless exactly want events have the status. It may be called from any goroutine.
+func (sb *sandbox) checkCount(ctx context.Context, status string, want int) error {
+	return kit.WithConn(ctx, sb.databaseURL, func(conn *pgx.Conn) error {
+		var got int
+		err := conn.QueryRow(ctx, "select count(*) from outbox.events where status::text = $1", status).Scan(&got)
+		if err == nil && got != want {
+			return fmt.Errorf("%d events are %s, expected %d", got, status, want)
+		}
+		return err
+	})
 }

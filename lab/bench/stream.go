@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
 // streamPayloadSize is the size of the payloads of a stream in bytes.
@@ -24,8 +26,7 @@ type stream struct {
 	keys    int // number of ordering keys, beginning with "key 0"; 0 means that events have none
 	burst   int // events in each transaction; 0 means 1
 
-	databaseURLs   []string // for each writer; nil means the database of the sandbox
-	ownRoutingKeys bool     // whether each event has a routing key of its own, which begins with its type
+	ownRoutingKeys bool // whether each event has a routing key of its own, which begins with its type
 }
 
 func (s stream) events(length time.Duration) int { return int(float64(s.rate) * length.Seconds()) }
@@ -41,11 +42,7 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range s.writers {
 		g.Go(func() error {
-			url := sb.databaseURL
-			if s.databaseURLs != nil {
-				url = s.databaseURLs[i]
-			}
-			conn, err := pgx.Connect(ctx, url)
+			conn, err := pgx.Connect(ctx, sb.databaseURL)
 			if err != nil {
 				return err
 			}
@@ -56,7 +53,7 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 					break
 				}
 				// Choose a random time in the interval, so that two streams are not in step.
-				if err := sleep(ctx, start+time.Duration(first/burst)*interval+rand.N(interval)-now()); err != nil {
+				if err := kit.Sleep(ctx, start+time.Duration(first/burst)*interval+rand.N(interval)-now()); err != nil {
 					return err
 				}
 				if river, ok := sb.system.(riverJobs); ok {
@@ -139,7 +136,7 @@ func summarizeStream(inserted, arrived []time.Duration, written, ended time.Dura
 		if to > written {
 			r.behind++
 		}
-		r.lags = append(r.lags, float64(to-from)/float64(time.Millisecond))
+		r.lags = append(r.lags, kit.Milliseconds(to-from))
 	}
 	return r
 }

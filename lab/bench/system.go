@@ -26,24 +26,21 @@ type running interface {
 	stop() error
 }
 
-// background is a function that runs in a goroutine until its context is done.
-type background struct {
-	cancel context.CancelFunc
-	done   chan error
-}
+// stopFunc is a system that a function stops.
+type stopFunc func() error
 
-func startBackground(ctx context.Context, work func(ctx context.Context) error) *background {
+func (stop stopFunc) stop() error { return stop() }
+
+// startBackground runs work in a goroutine. To stop it means to cancel its context, and to wait for its error. context.Canceled is none.
+func startBackground(ctx context.Context, work func(ctx context.Context) error) stopFunc {
 	ctx, cancel := context.WithCancel(ctx)
-	b := &background{cancel: cancel, done: make(chan error, 1)}
-	go func() { b.done <- work(ctx) }()
-	return b
-}
-
-// stop cancels the context of the function, waits for it, and returns its error. context.Canceled is not an error.
-func (b *background) stop() error {
-	b.cancel()
-	if err := <-b.done; !errors.Is(err, context.Canceled) {
-		return err
+	done := make(chan error, 1)
+	go func() { done <- work(ctx) }()
+	return func() error {
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			return err
+		}
+		return nil
 	}
-	return nil
 }

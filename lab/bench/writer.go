@@ -39,15 +39,12 @@ func (sb *sandbox) write(ctx context.Context, w workload, insert func(ctx contex
 				jitter := time.Duration(rand.Int64N(int64(period)/2+1)) - period/4
 				time.Sleep(due + jitter - now())
 				due += period
-				tx, err := conn.Begin(ctx)
+				err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+					err := insert(ctx, tx, payload(n))
+					committing[n] = now()
+					return err
+				})
 				if err != nil {
-					return err
-				}
-				if err := insert(ctx, tx, payload(n)); err != nil {
-					return err
-				}
-				committing[n] = now()
-				if err := tx.Commit(ctx); err != nil {
 					return err
 				}
 			}
@@ -55,14 +52,4 @@ func (sb *sandbox) write(ctx context.Context, w workload, insert func(ctx contex
 		})
 	}
 	return committing, g.Wait()
-}
-
-// sleep waits for d. If ctx is done first, it returns an error.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
