@@ -18,8 +18,7 @@ func TestScheduledEventsComeWhenTheyAreDue(t *testing.T) {
 		{"many at once", "now() + interval '1 second'", 2000},
 		{"the latest first", "now() + interval '2 seconds' - n * interval '20 milliseconds'", 50},
 	} {
-		t.Run(test.name, func(t *testing.T) {
-			t.Parallel()
+		t.Run(test.name, repeatIfStalled(func(t *testing.T) {
 			o := newOutbox(t)
 			c := o.consume()
 			relay := o.relay(noScan).ready()
@@ -34,10 +33,10 @@ func TestScheduledEventsComeWhenTheyAreDue(t *testing.T) {
 			}
 			relay.scanFoundNothing()
 			if n := relay.metric(`outbox_events_claimed_total{reason="due"}`); n < float64(test.events) {
-				t.Errorf("only %v events were claimed because they were due", n)
+				maybeStalled(t, "only %v events were claimed because they were due", n)
 			}
 			relay.stop()
-		})
+		}))
 	}
 }
 

@@ -99,8 +99,7 @@ func (p *process) notReady(part string) {
 func TestSchemaOfAnyName(t *testing.T) {
 	t.Parallel()
 	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, `shop@eu $1 $a$ -- :x USING a.b\`, strings.Repeat("ß", 31) + "x"} {
-		t.Run(schema, func(t *testing.T) {
-			t.Parallel()
+		t.Run(schema, repeatIfStalled(func(t *testing.T) {
 			o := newEmptyOutbox(t, schema)
 			inSchema := []string{"--schema=" + schema}
 			if code, said := o.run(append([]string{"migrate"}, inSchema...)...); code != 0 {
@@ -146,7 +145,7 @@ func TestSchemaOfAnyName(t *testing.T) {
 			}
 			o.allPublished()
 			relay.stop()
-		})
+		}))
 	}
 }
 

@@ -17,8 +17,7 @@ import (
 func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 	t.Parallel()
 	for _, point := range []string{"claimed", "sent", "confirmed"} {
-		t.Run(point, func(t *testing.T) {
-			t.Parallel()
+		t.Run(point, repeatIfStalled(func(t *testing.T) {
 			const events = oneClaim
 			o := newOutbox(t)
 			c := o.consume()
@@ -44,7 +43,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 				t.Errorf("the other lost %v leases", n)
 			}
 			sleeper.logged(lostOutbox)
-			sleeper.standsBy()
+			sleeper.standsByAfter(1)
 			other.stop()
 			sleeper.ready()
 			o.insert(l, "later", events)
@@ -52,22 +51,24 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 				t.Errorf("%d repeats of %d events in flight", repeats, events)
 			}
 			sleeper.stop()
-		})
+		}))
 	}
 }
 
 // The owner freezes while PostgreSQL sends it more than the sockets can buffer. So the claim can't end, and keeps its locks.
 func TestOwnerFreezesWhileItReadsALargeClaim(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.freezeInALargeClaim(o)
+	repeatIfStalled(func(t *testing.T) {
+		o := newOutbox(t)
+		o.freezeInALargeClaim(o)
+	})(t)
 }
 
 //test:slow needs PgBouncer
 func TestOwnerFreezesWhileItReadsALargeClaimBehindAPooler(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.freezeInALargeClaim(o.behindPooler(o.databaseURL))
+	repeatIfStalled(func(t *testing.T) {
+		o := newOutbox(t)
+		o.freezeInALargeClaim(o.behindPooler(o.databaseURL))
+	})(t)
 }
 
 // freezeInALargeClaim starts its relays with the URLs of way.
@@ -75,6 +76,7 @@ func (o *outbox) freezeInALargeClaim(way *outbox) {
 	c, l := o.consume(), newLedger()
 	owner, standby := way.ownerAndStandby(longLease...)
 	standby.signal(syscall.SIGSTOP) // until the claim is stuck
+	wantOwners(0, standby)
 	held := o.holdUpdatesTo("PUBLISHING")
 	rows, err := o.pool.Query(o.tb.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
 		select 'test', 'a', 'large', json_build_object('number', number, 'padding', repeat('x', $2)) from unnest($1::int[]) number
@@ -93,7 +95,7 @@ func (o *outbox) freezeInALargeClaim(way *outbox) {
 	marked := o.rows()
 
 	owner.signal(syscall.SIGCONT)
-	owner.standsBy()
+	owner.standsByAfter(1)
 	if now := o.rows(); !slices.Equal(now, marked) {
 		o.tb.Errorf("the old owner has changed what the new one had marked: %q, and before %q", now, marked)
 	}

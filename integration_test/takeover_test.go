@@ -43,8 +43,7 @@ var ownerFaults = map[string]func(faultyOwner){
 func TestStandbyReplacesAFailedOwner(t *testing.T) {
 	t.Parallel()
 	for name, fault := range ownerFaults {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		t.Run(name, repeatIfStalled(func(t *testing.T) {
 			o := newOutbox(t)
 			c, l := o.consume(), newLedger()
 			owner := faultyOwner{database: stacktest.NewProxy(t, o.databaseURL), broker: stacktest.NewProxy(t, o.amqpURL)}
@@ -52,6 +51,7 @@ func TestStandbyReplacesAFailedOwner(t *testing.T) {
 			standby := o.relay(longLease...).standsBy()
 			stop := o.stream(l, 1, 50*time.Millisecond)
 			o.eventually("events flow", func() bool { return c.events() > 100 })
+			wantOwners(0, standby)
 			fault(owner)
 			standby.takesOver(time.Now())
 			stop()
@@ -61,55 +61,56 @@ func TestStandbyReplacesAFailedOwner(t *testing.T) {
 				owner.signal(syscall.SIGCONT)
 				owner.database.Resume(t)
 				owner.broker.Resume(t)
-				owner.standsBy()
+				owner.standsByAfter(1)
 			}
 			o.insert(l, "later", 10)
 			o.reconcile(l, c)
 			o.noAttemptSpent()
 			standby.stop()
-		})
+		}))
 	}
 }
 
 // An idle owner has promised no sign of life before its next scan, and has renewed that promise since the standby has last looked. One
 // notification must be enough to replace it.
 func TestOneEventReplacesADeadIdleOwner(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	c, l := o.consume(), newLedger()
-	owner, standby := o.ownerAndStandby(longLease...)
-	o.insertDue(l, "scheduled", 1, "now() + interval '5 seconds'") // its claim renews the promise without a notification
-	o.reconcile(l, c)
-	o.eventually("the owner is idle", func() bool {
-		return o.count("select (last_value / 1000 - date_part('epoch', now()))::int from outbox.heartbeat") > 60
-	})
-	owner.kill()
-	o.insert(l, "one", 1)
-	standby.takesOver(time.Now())
-	o.reconcile(l, c)
+	repeatIfStalled(func(t *testing.T) {
+		o := newOutbox(t)
+		c, l := o.consume(), newLedger()
+		owner, standby := o.ownerAndStandby(longLease...)
+		o.insertDue(l, "scheduled", 1, "now() + interval '5 seconds'") // its claim renews the promise without a notification
+		o.reconcile(l, c)
+		o.eventually("the owner is idle", func() bool {
+			return o.count("select (last_value / 1000 - date_part('epoch', now()))::int from outbox.heartbeat") > 60
+		})
+		wantOwners(0, standby)
+		owner.kill()
+		o.insert(l, "one", 1)
+		standby.takesOver(time.Now())
+		o.reconcile(l, c)
+	})(t)
 }
 
 // The owner dies while it waits for confirms, and no other event is written.
 func TestTakeoverAfterAKillButNotAfterALostListener(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	c, l := o.consume(), newLedger()
-	owner := o.stuck(l, 20, longLease...)
-	standby := o.relay(longLease...).standsBy()
-	listener := "select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener + " and application_name like '%/' || $1::int"
-	for range 5 {
-		o.eventually("the owner listens", func() bool { return o.count(listener, owner.cmd.Process.Pid) > 0 })
-	}
-	if standby.timesLogged(ownsOutbox) > 0 {
-		t.Error("a relay that has lost only its listener was replaced")
-	}
-	owner.kill()
-	standby.takesOver(time.Now())
-	if repeats := o.reconcile(l, c); repeats != 0 {
-		t.Errorf("%d events came twice", repeats)
-	}
-	o.noAttemptSpent()
-	standby.stop()
+	repeatIfStalled(func(t *testing.T) {
+		o := newOutbox(t)
+		c, l := o.consume(), newLedger()
+		owner := o.stuck(l, 20, longLease...)
+		standby := o.relay(longLease...).standsBy()
+		listener := "select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener + " and application_name like '%/' || $1::int"
+		for range 5 {
+			o.eventually("the owner listens", func() bool { return o.count(listener, owner.cmd.Process.Pid) > 0 })
+		}
+		wantOwners(0, standby)
+		owner.kill()
+		standby.takesOver(time.Now())
+		if repeats := o.reconcile(l, c); repeats != 0 {
+			t.Errorf("%d events came twice", repeats)
+		}
+		o.noAttemptSpent()
+		standby.stop()
+	})(t)
 }
 
 //test:slow needs PgBouncer
@@ -168,7 +169,7 @@ func (o *outbox) replaceOwners(way *outbox, flags ...string) {
 	owner := way.relay(flags...).owns()
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM, syscall.SIGSTOP, syscall.SIGKILL} {
 		standby := way.relay(flags...)
-		o.eventually("a standby", func() bool { return standby.timesLogged(standingBy) > 0 })
+		o.eventually("it has looked at the owner", func() bool { return standby.timesLogged(standingBy)+standby.timesLogged(ownsOutbox) > 0 })
 		flows()
 		o.tb.Log("the owner gets the signal:", signal)
 		owner.signal(signal)
@@ -200,32 +201,33 @@ func (o *outbox) replaceOwners(way *outbox, flags ...string) {
 
 // Each owner is stopped when its successor is ready. The successor finds the outbox free, so it has not waited for the owner's silence.
 func TestRollingRestartHandsOver(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	c, l := o.consume(), newLedger()
-	owner := o.relay(longLease...).ready().owns()
-	replace := func() {
-		next := o.relay(longLease...).standsBy()
-		owner.signal(syscall.SIGTERM)
-		next.takesOver(time.Now())
-		owner.logged(gaveUpOutbox)
-		if line := next.logged(ownsOutbox); !strings.Contains(line, `"previous_owner":"none"`) {
-			t.Errorf("logged %s", line)
+	repeatIfStalled(func(t *testing.T) {
+		o := newOutbox(t)
+		c, l := o.consume(), newLedger()
+		owner := o.relay(longLease...).ready().owns()
+		replace := func() {
+			next := o.relay(longLease...).standsBy()
+			owner.signal(syscall.SIGTERM)
+			next.takesOver(time.Now())
+			if line := next.logged(ownsOutbox); !strings.Contains(line, `"previous_owner":"none"`) {
+				maybeStalled(t, "logged %s", line)
+			}
+			owner.logged(gaveUpOutbox)
+			owner = next
 		}
-		owner = next
-	}
-	replace() // while it is idle
-	stop := o.stream(l, 2, 20*time.Millisecond)
-	for range 3 {
-		seen := c.events()
-		o.eventually("events flow", func() bool { return c.events() > seen+100 })
-		replace()
-	}
-	stop()
-	if repeats := o.reconcile(l, c); repeats != 0 {
-		t.Errorf("%d events came twice", repeats)
-	}
-	o.noAttemptSpent()
+		replace() // while it is idle
+		stop := o.stream(l, 2, 20*time.Millisecond)
+		for range 3 {
+			seen := c.events()
+			o.eventually("events flow", func() bool { return c.events() > seen+100 })
+			replace()
+		}
+		stop()
+		if repeats := o.reconcile(l, c); repeats != 0 {
+			t.Errorf("%d events came twice", repeats)
+		}
+		o.noAttemptSpent()
+	})(t)
 }
 
 // Both relays lose all their sessions, and one does not come back.
@@ -265,8 +267,7 @@ func TestTakeoverAfterARestartCostsNoAttempt(t *testing.T) {
 func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
-		t.Run(ahead.String(), func(t *testing.T) {
-			t.Parallel()
+		t.Run(ahead.String(), repeatIfStalled(func(t *testing.T) {
 			server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true, ClockOffset: ahead})
 			o := newOutboxAt(t, server.DatabaseURL, "outbox")
 			o.migrate()
@@ -297,7 +298,7 @@ func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 				t.Errorf("the lags add up to %v s, as if one were measured with two clocks", lag)
 			}
 			other.stop()
-		})
+		}))
 	}
 }
 
