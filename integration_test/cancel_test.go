@@ -50,7 +50,6 @@ func TestCancelStaysOpenPastTheEventsTime(t *testing.T) {
 	const n = 120
 	cancelling := map[string]*pgx.Conn{"commit": o.connect(), "rollback": o.connect()} // by the way in which the transaction ends
 	for end, conn := range cancelling {
-		t.Cleanup(func() { _ = conn.Close(context.Background()) })
 		for delay, cancelled := 250*time.Millisecond, 0; cancelled < n; delay *= 2 { // a busy machine may be too late at first
 			_, err := conn.Exec(t.Context(), "rollback; begin")
 			must(t, err)

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 
@@ -33,7 +32,6 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	relay := o.relay(noScan).ready()
 
 	other := o.connect()
-	defer func() { _ = other.Close(context.Background()) }()
 	for _, statement := range []string{"listen other", "begin", "select 1"} {
 		_, err := other.Exec(t.Context(), statement)
 		must(t, err)

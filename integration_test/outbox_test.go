@@ -66,14 +66,10 @@ func (o *outbox) migrate() {
 	}
 }
 
-// connect gives a connection that the caller closes.
+// connect gives a connection that is closed at the end of the test.
 func (o *outbox) connect() *pgx.Conn {
 	o.tb.Helper()
-	conn, err := pgx.Connect(o.tb.Context(), o.databaseURL)
-	if err != nil {
-		o.tb.Fatal(err)
-	}
-	return conn
+	return stacktest.Connect(o.tb, o.databaseURL)
 }
 
 func (o *outbox) exec(sql string, args ...any) {

@@ -162,7 +162,6 @@ func TestAdvisoryLocksStopNoRelay(t *testing.T) {
 		o := newOutbox(t)
 		c, l := o.consume(), newLedger()
 		intruder := o.connect()
-		defer func() { _ = intruder.Close(context.Background()) }()
 		_, err := intruder.Exec(t.Context(), `select pg_advisory_lock(hashtextextended('outbox', 1)),
 		pg_advisory_lock(x'6f757463'::int, 'outbox.commits'::regclass::oid::int), pg_advisory_lock((x'6f75746e'::bigint << 32) + n)
 		from generate_series(0, 3) n`)

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"go.uber.org/goleak"
 
@@ -83,11 +82,7 @@ func show(t *testing.T, ctx context.Context, duration time.Duration, onRow func(
 	if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
 		t.Errorf("the relay, process %d, is left: %v", pid, err)
 	}
-	conn, errConn := pgx.Connect(context.Background(), databaseURL)
-	if errConn != nil {
-		t.Fatal(errConn)
-	}
-	defer func() { _ = conn.Close(context.Background()) }()
+	conn := stacktest.Connect(t, databaseURL)
 	var schemas int
 	if err := conn.QueryRow(context.Background(), "select count(*) from pg_namespace where nspname like '%outbox%'").Scan(&schemas); err != nil || schemas > 0 {
 		t.Errorf("%d schemas are left, %v", schemas, err)
