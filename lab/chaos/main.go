@@ -45,8 +45,9 @@ func start() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGQUIT)
 	defer stop()
 	// A second signal must not abort the checks, because make and timeout pass on a signal that this process has already got.
-	interrupted, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	interrupted, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // so that the servers are removed even if Ctrl-C has ended a reader of the output
 	defer context.AfterFunc(interrupted, func() {
 		fmt.Fprintln(os.Stderr, `chaos: interrupted; the present fault ends, and then the events are checked (Ctrl-\ skips that)`)
 	})()
