@@ -108,7 +108,7 @@ func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 }
 
 func (d *Dispatcher) notifyOthers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
+	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 	defer cancel()
 	if err := d.listener.NotifyOthers(ctx); err != nil {
 		d.opts.Logger.Debug("other relays not notified", "error", err)
