@@ -24,8 +24,8 @@ import (
 // time out again and again, the event is probably the cause, so the attempts count as failed.
 //
 // An event that waits for a retry occupies no worker, only a place in Options.Prefetch. Failed attempts are counted in the inbox_failures
-// table, so that the count survives restarts. If an event kills the whole process, the consumer finds it by handling it alone after the
-// restart, and gives it up after at most four crashes.
+// table, so that the count and the back-off survive restarts. If an event kills the whole process, the consumer finds it by handling it
+// alone after the restart, and gives it up after at most four crashes.
 //
 // Events with the same source and ordering key are handled one after another, in the order in which the relay published them, if the queue
 // has a single active consumer (see Options.Queue). While an event is retried, later events with its key wait, and events with other keys

@@ -22,12 +22,13 @@ const maxCrashes = 3
 var attemptsMu sync.RWMutex
 
 var (
+	errProcessDied     = errors.New("the process died")
 	errMustRunAlone    = errors.New("the event may have killed a process")
 	errRestorePrefetch = errors.New("the session has to be restarted with the full prefetch")
 )
 
 // attemptCountingCrashes is like attempt, but runs the attempt alone if the event may have killed a process. After maxCrashes it makes no
-// attempt, and returns an error that wraps ErrPoison.
+// attempt, and returns an error that wraps errProcessDied.
 func (c *Consumer) attemptCountingCrashes(sessionCtx context.Context, m *Message, isRetry bool) (Outcome, error) {
 	attemptsMu.RLock()
 	outcome, err := c.attemptLocked(sessionCtx, m, isRetry, false)
@@ -68,7 +69,7 @@ func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry
 }
 
 // beginAttempt records in inbox_attempts that an attempt begins. If the attempt must not begin, beginAttempt returns errMustRunAlone, or an
-// error that wraps ErrPoison or errOutage.
+// error that wraps errProcessDied or errOutage.
 func (c *Consumer) beginAttempt(sessionCtx context.Context, m *Message, isAlone bool) error {
 	ctx, cancel := c.withTimeout(sessionCtx)
 	defer cancel()
@@ -87,7 +88,7 @@ func (c *Consumer) beginAttempt(sessionCtx context.Context, m *Message, isAlone 
 	case err != nil:
 		return fmt.Errorf("%w: %w", errOutage, c.opts.Schema.explainError(err))
 	case crashes >= maxCrashes:
-		return fmt.Errorf("%w: the process died %d times in a row while it handled the event", ErrPoison, crashes)
+		return fmt.Errorf("%w %d times in a row while it handled the event", errProcessDied, crashes)
 	case crashes > 0 && !isAlone:
 		return errMustRunAlone
 	}

@@ -74,7 +74,7 @@ type Options struct {
 	Timeout time.Duration
 
 	// BackoffBase is the delay between the first and the second attempt of an event. The delay doubles with each attempt up to BackoffMax.
-	// Each delay is shortened at random by up to a half.
+	// Each delay is shortened at random by up to a half. A lost connection or a restart does not end it.
 	BackoffBase, BackoffMax time.Duration
 
 	// LatestOnly makes the consumer skip outdated events: if it has already handled a later event of the same aggregate, it acknowledges the

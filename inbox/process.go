@@ -41,7 +41,13 @@ func (s *session) process(sessionCtx context.Context, d *amqp.Delivery) {
 		return
 	}
 	var history failureHistory
-	s.work(sessionCtx, m, &history)
+	if delay := s.remainingBackoff(sessionCtx, m); delay > 0 {
+		s.workers.release()
+		s.backOff(sessionCtx, m, delay)
+		s.retry(sessionCtx, m, &history)
+	} else {
+		s.work(sessionCtx, m, &history)
+	}
 	for history.last != nil {
 		if history.outages == 0 && (history.attempts >= s.opts.MaxAttempts || errors.Is(history.last, ErrPoison)) {
 			s.giveUp(sessionCtx, m, history.last, history.attempts)
@@ -55,6 +61,34 @@ func (s *session) process(sessionCtx context.Context, d *amqp.Delivery) {
 			return
 		}
 	}
+}
+
+// remainingBackoff returns how long a redelivered message still has to wait after a failure in an earlier session, perhaps of another
+// process. It ignores errors, because the attempt that follows reports an outage.
+func (c *Consumer) remainingBackoff(sessionCtx context.Context, m *Message) time.Duration {
+	if !m.Redelivered {
+		return 0
+	}
+	ctx, cancel := c.withTimeout(sessionCtx)
+	defer cancel()
+	tx, err := c.opts.Database.Begin(ctx)
+	if err != nil {
+		return 0
+	}
+	defer rollback(ctx, tx)
+	var attempts int
+	var failedAt, now time.Time
+	query := "select attempts, failed_at, pg_catalog.now() from " + pgx.Identifier{string(c.opts.Schema), "inbox_failures"}.Sanitize() +
+		" where consumer = $1 and event_id = $2"
+	if err := tx.QueryRow(ctx, query, c.opts.Name, m.EventID).Scan(&attempts, &failedAt, &now); err != nil {
+		return 0
+	}
+	return c.delayAfter(attempts) - max(0, now.Sub(failedAt))
+}
+
+// delayAfter returns the delay between an event's last failed attempt and its next one.
+func (c *Consumer) delayAfter(attempts int) time.Duration {
+	return backoffDelay(c.opts.BackoffBase, c.opts.BackoffMax, max(0, attempts-1))
 }
 
 // failureHistory describes the failures of one message.
@@ -77,7 +111,9 @@ func (s *session) work(sessionCtx context.Context, m *Message, history *failureH
 		s.acknowledge(m, outcome)
 		return
 	}
-	if errors.Is(failure, errAbandoned) { // given up at once, because each retry could use up another connection of the pool
+	// These events are given up at once, because a retry could use up another connection of the pool, or kill the process. The failure is not
+	// saved, so that the next process does not begin with a back-off if this one ends before the dead letter is sent.
+	if errors.Is(failure, errAbandoned) || errors.Is(failure, errProcessDied) {
 		history.last = fmt.Errorf("%w: %w", ErrPoison, failure)
 		history.attempts, history.outages = history.attempts+1, 0
 		s.observe(m, Failed)
@@ -121,7 +157,7 @@ func (c *Consumer) logRetry(sessionCtx context.Context, m *Message, history *fai
 	if history.attempts > 1 { // one warning for each event is enough, because thousands may be failing
 		level = slog.LevelDebug
 	}
-	delay := backoffDelay(c.opts.BackoffBase, c.opts.BackoffMax, max(0, history.attempts-1))
+	delay := c.delayAfter(history.attempts)
 	c.opts.Logger.Log(sessionCtx, level, "handling an event failed, will retry", "event_id", m.EventID, "event_type", m.Type,
 		"aggregate_id", m.AggregateID, "attempt", history.attempts, "wait", delay, "error", history.last)
 	return delay

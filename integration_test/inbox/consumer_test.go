@@ -163,6 +163,7 @@ func TestGivenUpAfterMaxAttempts(t *testing.T) {
 		stop := env.consume(o)
 		env.await(n, inbox.Failed)
 		stop()
+		env.skipBackoffs()
 	}
 	o.BackoffBase = time.Millisecond
 	o.BackoffMax = time.Millisecond

@@ -70,6 +70,7 @@ func TestThousandsOfFailingEvents(t *testing.T) {
 	stop := env.consume(o)
 	env.await(100, inbox.Handled)
 	stop()
+	env.skipBackoffs()
 	env.consume(o)
 	env.await(failing, inbox.DeadLettered)
 	if n := env.amqp.Accepted(); n > 10 {
@@ -158,6 +159,36 @@ func TestFullPrefetchIsLogged(t *testing.T) {
 	env.awaitLine(fullPrefetchLine)
 }
 
+// The consumer has one worker, so it has looked at the failing event when it has handled a later one.
+func TestBackoffOutlastsConnectionsAndRestarts(t *testing.T) {
+	t.Parallel()
+	env := newOrderedEnv(t)
+	key := amqp.Table{"x-outbox-ordering-key": "order/1"}
+	env.publishMany(1, "fails", key)
+	env.publishMany(1, "waits", key)
+	o := env.failingOptions()
+	o.Workers, o.MaxAttempts = 1, 2
+	env.acceptDead()
+	stop := env.consume(o)
+	env.await(1, inbox.Failed)
+	reconnect := func() { env.amqp.Cut(); env.amqp.Resume(t) }
+	restart := func() { stop(); stop = env.consume(o) }
+	for i, interrupt := range []func(){reconnect, restart, reconnect} {
+		interrupt()
+		env.publishMany(1, "{}", nil)
+		env.await(i+1, inbox.Handled)
+	}
+	if n := env.count("select count(*) from effects where body = 'waits'"); n != 0 || env.seen()[inbox.Failed] != 1 {
+		t.Fatalf("the back-off has ended early: %v", env.seen())
+	}
+	stop()
+	o.BackoffBase, o.BackoffMax = time.Second, time.Second
+	env.exec("update outbox.inbox_failures set failed_at = now() + interval '1 day'") // as after the clock was set back
+	env.consume(o)
+	env.await(1, inbox.DeadLettered)
+	env.await(4, inbox.Handled)
+}
+
 func TestBackoffDoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
@@ -230,7 +261,10 @@ func TestConsumerTimeout(t *testing.T) {
 		return env.effectInOrder(ctx, tx, m)
 	}
 	env.consume(o)
-	env.await(events, inbox.Handled)
+	stacktest.Eventually(t, "the later events", func() bool {
+		env.skipBackoffs()
+		return env.seen()[inbox.Handled] == events
+	})
 	env.awaitLine("no connection to RabbitMQ")
 }
 
@@ -245,6 +279,7 @@ func TestManyDeliveriesAreLogged(t *testing.T) {
 		stop := env.consume(o)
 		env.await(n, inbox.Failed)
 		stop()
+		env.skipBackoffs()
 	}
 	env.wantOneLine("delivery limit")
 	if strings.Contains(env.logs.String(), "died") {

@@ -237,6 +237,12 @@ func (env *testEnv) wantOneLine(text string) {
 	}
 }
 
+// skipBackoffs lets the next session of a consumer retry the failed events at once.
+func (env *testEnv) skipBackoffs() {
+	env.tb.Helper()
+	env.exec("update outbox.inbox_failures set failed_at = now() - interval '1 day'")
+}
+
 func (env *testEnv) exec(statement string, args ...any) {
 	env.tb.Helper()
 	if _, err := env.pool.Exec(env.tb.Context(), statement, args...); err != nil {
