@@ -87,9 +87,9 @@ func (c *Consumer) Run(ctx context.Context) error {
 	}
 	prefetch := c.initialPrefetch(ctx)
 	retries := 0 // since the last stable connection
-	for node := 0; ctx.Err() == nil; node = (node + 1) % len(c.opts.AMQPURLs) {
+	for node := 0; ctx.Err() == nil; node++ {
 		startedAt := time.Now()
-		err := c.newSession(c.opts.AMQPURLs[node], prefetch).run(ctx)
+		err := c.newSession(node, prefetch).run(ctx)
 		if time.Since(startedAt) > stableSessionAge {
 			retries = 0
 		}
@@ -123,9 +123,13 @@ func closeError(cause *amqp.Error) error {
 	return fmt.Errorf("the connection or its channel was closed: %w", cause)
 }
 
-// dial connects to RabbitMQ, and gives up when ctx is done. name identifies the connection in RabbitMQ's management pages. abort closes the
-// socket, which ends a write that is blocked because RabbitMQ does not read. conn.Close can't do this, because it may wait for that write.
-func dial(ctx context.Context, url, name string) (conn *amqp.Connection, abort func(), err error) {
+// dial connects to a RabbitMQ node, and gives up when ctx is done. name identifies the connection in RabbitMQ's management pages. abort closes
+// the socket, which ends a write that is blocked because RabbitMQ does not read. conn.Close can't do this, because it may wait for that write.
+func (o *Options) dial(ctx context.Context, node int, name string) (conn *amqp.Connection, abort func(), err error) {
+	url, err := o.amqpURL(node)
+	if err != nil {
+		return nil, nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	properties := amqp.NewConnectionProperties()

@@ -58,7 +58,8 @@ func (s *session) publishDeadLetter(sessionCtx context.Context, routingKey strin
 // deadLetterPublisher publishes one dead letter at a time. It has its own connection, because RabbitMQ may stop reading from connections that
 // publish, for example when its disk is full. On the consumer's connection, this would also stop the acknowledgements.
 type deadLetterPublisher struct {
-	url, name, exchange string
+	opts *Options
+	node int
 
 	mu       sync.Mutex       // held by the caller of the methods
 	conn     *amqp.Connection // nil before the first dead letter, and after close
@@ -69,7 +70,7 @@ type deadLetterPublisher struct {
 }
 
 func (p *deadLetterPublisher) connect(ctx context.Context) error {
-	conn, abort, err := dial(ctx, p.url, p.name)
+	conn, abort, err := p.opts.dial(ctx, p.node, "inbox "+p.opts.Name+", dead letters")
 	if err != nil {
 		return fmt.Errorf("connecting to RabbitMQ: %w", err)
 	}
@@ -102,7 +103,7 @@ func (p *deadLetterPublisher) publish(ctx context.Context, routingKey string, le
 	}
 	defer context.AfterFunc(ctx, p.abort)() // abort when ctx is done, because publishing ignores ctx
 	const mandatory, immediate = true, false
-	confirm, err := p.channel.PublishWithDeferredConfirm(p.exchange, routingKey, mandatory, immediate, letter)
+	confirm, err := p.channel.PublishWithDeferredConfirm(p.opts.DeadLetterExchange, routingKey, mandatory, immediate, letter)
 	if err != nil {
 		return fmt.Errorf("publishing: %w", err)
 	}

@@ -21,6 +21,10 @@ type Options struct {
 	Name string
 
 	AMQPURLs []string // URLs of the RabbitMQ nodes, which are tried in turn
+	// ReadAMQPURLs replaces AMQPURLs if a password or a token can change. Any goroutine calls it before each attempt to connect. Its error is
+	// logged, and the consumer tries again. For the database, set BeforeConnect in the pool's configuration.
+	ReadAMQPURLs func() ([]string, error)
+
 	Database Database // contains the inbox and the data that Handle changes; use a *pgxpool.Pool with at least Workers connections
 	Schema   Schema   // the database schema that contains the inbox
 
@@ -123,6 +127,25 @@ func DefaultOptions() Options {
 // redeliver them.
 const minRetention = 72 * time.Hour
 
+// amqpURL returns the current URL of a RabbitMQ node. Numbers beyond the last node begin with the first again.
+func (o *Options) amqpURL(node int) (string, error) {
+	if o.ReadAMQPURLs == nil {
+		return o.AMQPURLs[node%len(o.AMQPURLs)], nil
+	}
+	urls, err := o.ReadAMQPURLs()
+	if err != nil {
+		return "", fmt.Errorf("calling Options.ReadAMQPURLs: %w", err)
+	}
+	if len(urls) == 0 {
+		return "", errors.New("Options.ReadAMQPURLs has returned no URL")
+	}
+	url := urls[node%len(urls)]
+	if _, err := amqp.ParseURI(url); err != nil { // without the URL and the error, because they may contain a password
+		return "", errors.New("Options.ReadAMQPURLs has returned a text that is not an AMQP URL")
+	}
+	return url, nil
+}
+
 // validate returns an error that names all fields with a wrong value, or nil.
 func (o *Options) validate() error {
 	var problems []error
@@ -132,7 +155,7 @@ func (o *Options) validate() error {
 		}
 	}
 	require(o.Name != "", "Name must not be empty")
-	require(len(o.AMQPURLs) > 0, "AMQPURLs must not be empty")
+	require((len(o.AMQPURLs) == 0) != (o.ReadAMQPURLs == nil), "AMQPURLs or ReadAMQPURLs is required, but not both")
 	for i, url := range o.AMQPURLs {
 		_, err := amqp.ParseURI(url)
 		require(err == nil, "AMQPURLs[%d] is not an AMQP URL", i) // without the URL and the error, because they may contain a password

@@ -19,7 +19,7 @@ const manyDeliveries = 10
 // without a key, has a goroutine. The goroutine holds a place in workers only during an attempt.
 type session struct {
 	*Consumer
-	url      string
+	node     int                     // see Options.amqpURL
 	prefetch int                     // less than Options.Prefetch after a crash
 	end      context.CancelCauseFunc // ends the session; run returns the cause
 
@@ -29,20 +29,20 @@ type session struct {
 	deadLetters deadLetterPublisher
 }
 
-func (c *Consumer) newSession(url string, prefetch int) *session {
+func (c *Consumer) newSession(node int, prefetch int) *session {
 	return &session{
-		Consumer: c, url: url, prefetch: prefetch,
+		Consumer: c, node: node, prefetch: prefetch,
 		workers:     make(semaphore, c.opts.Workers),
 		retries:     make(semaphore, max(1, c.opts.Workers/2)),
 		backlog:     backlog{keys: map[orderingKey]*keyBacklog{}},
-		deadLetters: deadLetterPublisher{url: url, name: "inbox " + c.opts.Name + ", dead letters", exchange: c.opts.DeadLetterExchange},
+		deadLetters: deadLetterPublisher{opts: &c.opts, node: node},
 	}
 }
 
 // run connects to RabbitMQ, and handles messages until the connection is lost, ctx is done, or s.end is called. It returns the reason.
 // RabbitMQ puts the messages that were not acknowledged back into the queue.
 func (s *session) run(ctx context.Context) error {
-	conn, abort, err := dial(ctx, s.url, "inbox "+s.opts.Name)
+	conn, abort, err := s.opts.dial(ctx, s.node, "inbox "+s.opts.Name)
 	if err != nil {
 		return fmt.Errorf("connecting to RabbitMQ: %w", err)
 	}
