@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -119,6 +120,11 @@ func (c *Consumer) Run(ctx context.Context) error {
 func closeError(cause *amqp.Error) error {
 	if cause == nil {
 		return errors.New("the connection was closed")
+	}
+	// The AMQP client closes the connection without telling which message it could not read, so the consumer can't reject the message.
+	if !cause.Server && (strings.Contains(cause.Reason, "frame_max") || strings.Contains(cause.Reason, amqp.ErrSyntax.Reason)) {
+		return fmt.Errorf("a message has headers that are too large or too deeply nested for the AMQP client; "+
+			"remove it from the queue, for example in RabbitMQ's management pages: %w", cause)
 	}
 	return fmt.Errorf("the connection or its channel was closed: %w", cause)
 }

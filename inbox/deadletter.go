@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -101,6 +103,13 @@ func (p *deadLetterPublisher) publish(ctx context.Context, routingKey string, le
 			return err
 		}
 	}
+	if frameMax := p.conn.Config.FrameSize; frameMax > 0 && encodedSize(letter.Headers)+frameReserve > frameMax {
+		// RabbitMQ might never accept the letter, or no client could read it, because all headers have to fit into one frame.
+		maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return !slices.Contains(inboxHeaders, name) })
+		letter.Headers["x-inbox-headers-dropped"] = true
+	}
+	routingKey = routingKey[:min(len(routingKey), math.MaxUint8)] // AMQP's limit; the key may come from a header
+
 	defer context.AfterFunc(ctx, p.abort)() // abort when ctx is done, because publishing ignores ctx
 	const mandatory, immediate = true, false
 	confirm, err := p.channel.PublishWithDeferredConfirm(p.opts.DeadLetterExchange, routingKey, mandatory, immediate, letter)
@@ -125,6 +134,36 @@ func (p *deadLetterPublisher) publish(ctx context.Context, routingKey string, le
 	default:
 		return nil
 	}
+}
+
+// frameReserve is the room in a frame for the properties of a dead letter, and for the headers that its queue adds.
+const frameReserve = 2048
+
+// inboxHeaders are the headers that newDeadLetter adds.
+var inboxHeaders = []string{"x-inbox-consumer", "x-inbox-queue", "x-inbox-attempts", "x-inbox-error"}
+
+// encodedSize returns an upper bound for the bytes that the value of a header needs in a frame.
+func encodedSize(value any) int {
+	size := 5 // the type and the length
+	switch value := value.(type) {
+	case string:
+		size += len(value)
+	case []byte:
+		size += len(value)
+	case []any:
+		for _, element := range value {
+			size += encodedSize(element)
+		}
+	case amqp.Table:
+		for name, member := range value {
+			size += 1 + len(name) + encodedSize(member)
+		}
+	case nil, bool:
+		return 2
+	default:
+		return 9
+	}
+	return size
 }
 
 // newDeadLetter returns a copy of the message, with additional headers that say which consumer gave up the event, and why. The copy has

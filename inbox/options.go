@@ -51,7 +51,8 @@ type Options struct {
 	Declare func(*amqp.Channel) error
 
 	// DeadLetterExchange receives the events that are given up, with their original routing key. A queue must be bound to it. An event
-	// stays in its queue until this exchange has confirmed it.
+	// stays in its queue until this exchange has confirmed it. If its headers leave no room for the error within RabbitMQ's frame_max, the
+	// dead letter has the header x-inbox-headers-dropped instead of them.
 	DeadLetterExchange string
 
 	// Observe, if not nil, is called with each outcome of a message, for example to count it in a metric. It is called after the commit and

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -220,6 +221,65 @@ func TestHeadersThatFitIntoNoColumnArePoison(t *testing.T) {
 	for _, aggregate := range []string{"a\x00", "\xff", string(long)} {
 		env.publish(uuid.NewString(), "{}", amqp.Table{"x-outbox-aggregate-id": aggregate, "x-outbox-sequence": "1"})
 		stacktest.Await(t, dead, "the dead letter")
+	}
+}
+
+// RabbitMQ has accepted these messages, but would not accept a plain copy with the error. They must not hold their ordering key for ever.
+func TestOddMessagesBecomeDeadLetters(t *testing.T) {
+	t.Parallel()
+	const frameMax = 128 << 10 // RabbitMQ's default
+	for name, test := range map[string]struct {
+		headers   amqp.Table
+		isDropped bool
+	}{
+		"a text that fills the frame":  {amqp.Table{"odd": strings.Repeat("x", frameMax-200)}, true},
+		"arrays that fill the frame":   {amqp.Table{"odd": slices.Repeat([]any{slices.Repeat([]any{int64(1)}, 1453)}, 10)}, true},
+		"a large header that has room": {amqp.Table{"odd": make([]byte, frameMax-4096)}, false},
+		"too long a routing key":       {amqp.Table{"odd": 1, "x-outbox-exchange": "", "x-outbox-routing-key": strings.Repeat("x", 300)}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			env := newTestEnv(t)
+			dead := env.acceptDead()
+			test.headers["x-outbox-ordering-key"] = "k"
+			env.publishMany(1, "poison", test.headers)
+			env.publishOrdered("k", 1)
+			o := env.failingOptions()
+			handle := o.Handle
+			o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+				if err := handle(ctx, tx, m); err != nil {
+					return fmt.Errorf("%w: %s", err, strings.Repeat("long ", 1000))
+				}
+				return nil
+			}
+			env.consume(o)
+			got := stacktest.Await(t, dead, "the dead letter").Headers
+			if (got["odd"] == nil) != test.isDropped || (got["x-inbox-headers-dropped"] == true) != test.isDropped || got["x-inbox-error"] == nil {
+				t.Errorf("%.50v", got)
+			}
+			env.await(1, inbox.Handled)
+		})
+	}
+}
+
+// Only other publishers than the relay send such messages. The consumer says what to do, and goes on when the message is gone.
+func TestMessageThatTheClientCannotRead(t *testing.T) {
+	t.Parallel()
+	var nested any
+	for range 100 {
+		nested = []any{nested}
+	}
+	for name, header := range map[string]any{"nested": nested, "long array": make([]any, 10_000)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			env := newTestEnv(t)
+			env.publishMany(1, "{}", amqp.Table{"odd": header})
+			env.consume(env.options())
+			env.awaitLine("remove it from the queue")
+			env.redeclare(nil)
+			env.publishMany(1, "{}", nil)
+			env.await(1, inbox.Handled)
+		})
 	}
 }
 
