@@ -68,6 +68,9 @@ type Options struct {
 	// Choose less than the default if messages are large, because they are kept in memory, or if Handle takes about a second or more.
 	// Other processes can't take prefetched messages, and RabbitMQ takes all of them back if one has waited for its consumer_timeout, 30
 	// minutes by default. The consumer then reconnects and goes on.
+	//
+	// If the order matters in a quorum queue, give all its consumers the same Prefetch, and lower it only while the queue is empty. The queue
+	// puts messages that come back behind those that came back earlier, so each connection has to take all of these.
 	Prefetch int
 
 	MaxAttempts int // number of failed attempts after which an event is given up; outages of the database do not count

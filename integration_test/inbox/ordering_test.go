@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -144,4 +146,37 @@ func TestOrderHoldsAfterACrash(t *testing.T) {
 	}
 	env.consume(o)
 	env.await(events, inbox.Handled)
+}
+
+// Each run of the consumer stops with a full prefetch. A quorum queue keeps the order only if the prefetch is never lowered.
+func TestOrderHoldsThroughRestarts(t *testing.T) {
+	t.Parallel()
+	for queueType, prefetches := range map[string][]int{"quorum": {10, 10, 10, 20, 20}, "classic": {20, 5, 5, 10, 5}} {
+		t.Run(queueType, func(t *testing.T) {
+			t.Parallel()
+			env := newTestEnv(t)
+			env.redeclare(amqp.Table{"x-queue-type": queueType, amqp.SingleActiveConsumerArg: true})
+			const events, eventsPerRun = 50, 3
+			for position := range events {
+				env.publishOrdered("order/1", position)
+			}
+			o := env.options()
+			for run, prefetch := range prefetches {
+				var log stacktest.Buffer
+				o.Prefetch, o.Logger = prefetch, slog.New(slog.NewTextHandler(&log, nil))
+				o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+					if env.seen()[inbox.Handled] >= (run+1)*eventsPerRun {
+						return inbox.ErrUnavailable
+					}
+					return env.effectInOrder(ctx, tx, m)
+				}
+				stop := env.consume(o)
+				stacktest.Eventually(t, "a full prefetch", func() bool { return strings.Contains(log.String(), fullPrefetchLine) })
+				stop()
+			}
+			o.Handle = env.effectInOrder
+			env.consume(o)
+			env.await(events, inbox.Handled)
+		})
+	}
 }
