@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -37,8 +35,10 @@ func TestMigrating(t *testing.T) {
 	}{
 		{"Debezium", "owner", "", debezium},
 		{"DebeziumWithAllTables", "postgres", "debezium-all-tables", debezium}, // only superusers can publish all tables
-		{"OwnTable", "owner", "", ownTable},
-		{"OwnTableWhoseRestIsMoved", "owner", "own-move", ownTable},
+		{"PartitionedByFlag", "owner", "", partitionedByFlag},
+		{"PartitionedByStatus", "owner", "", partitionedByStatus},
+		{"DeletedWhenSent", "owner", "", deletedWhenSent},
+		{"RestIsMoved", "owner", "own-move", markedWithTime},
 		{"Watermill", "owner", "", watermill},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -47,6 +47,11 @@ func TestMigrating(t *testing.T) {
 			m.follow()
 		})
 	}
+	t.Run("FromMemory", func(t *testing.T) {
+		m := &migration{t: t, page: page, old: &partitionedByFlag}
+		m.prepare(platform, "owner")
+		m.followWithoutTrigger()
+	})
 }
 
 // migration is a reader who follows the page.
@@ -57,6 +62,8 @@ type migration struct {
 	old     *oldOutbox
 	variant string // the block of a special case, which changes step 3; may be empty
 	arrived *arrivals
+
+	publishFromMemory func(...oldMessage) error // if not nil, services call it after each commit to the old table
 
 	url, serviceURL string // the database, with the roles of the reader and of the services
 
@@ -112,32 +119,117 @@ func (m *migration) follow() {
 	stopOldSender := o.runOldSender(m.old)
 	m.arrived.more(m.t, oldSenderID)
 	m.run(m.old.function)
-	m.run("try")
+	m.try()
 
 	relay := m.handOver(stopOldSender)
-	// The way back.
+	// The old table is kept, and the trigger is the bridge.
 	stopOldSender()
+	m.arrived.more(m.t, relayID)
+	// The way back.
 	m.changeTable("back")
+	if m.variant == "debezium-all-tables" {
+		m.variant = "" // the publication now names its tables
+	}
 	o.allPublished()
 	relay.stop()
+	if m.old.usesLog() {
+		m.psql(m.insertStatement(m.openOrder.order, m.openOrder.written+1))
+		m.openOrder.written++
+		if m.run("debezium-slot") != "" {
+			m.t.Fatal("the slot was dropped with an event that is not sent")
+		}
+	}
 	stopOldSender = o.runOldSender(m.old)
 	m.arrived.more(m.t, oldSenderID)
 
 	m.handOver(stopOldSender)
-	o.exec("grant outbox_writer to service")
+	if m.run("copied") == "" {
+		m.t.Error("the query shows no events from the old table")
+	}
+	m.changeServices()
+	m.awaitOldSender()
+	stopOldSender()
+	if m.old.usesLog() && m.run("debezium-slot") == "" {
+		m.t.Error("the slot was kept")
+	}
+	m.retire(stopServices)
+}
+
+// followWithoutTrigger moves services that publish from memory.
+func (m *migration) followWithoutTrigger() {
+	m.publishFromMemory = m.outbox.oldPublisher()
+	stopServices := m.startServices()
+	m.arrived.more(m.t, oldSenderID)
+	m.outbox.relay()
+	m.changeServices()
+	m.awaitOldSender()
+	m.retire(stopServices)
+}
+
+// try runs the trial of step 2. compare would notice if its event were sent.
+func (m *migration) try() {
+	m.t.Helper()
+	trial := strings.Replace(m.block("try"), "-- Your services' INSERT statements", m.insertStatement(m.openOrder.order, -1)+`;
+		select 'scanned' from pg_stat_xact_user_tables where relname = 'messages_sent' and seq_scan > 0;`, 1)
+	var out string
+	m.outbox.eventually("the trial gets its lock", func() bool {
+		var err error
+		if out, err = m.tryPsql(trial); err != nil && !isLockTimeout(err) {
+			m.t.Fatal(err)
+		}
+		return err == nil
+	})
+	if strings.Count(out, `"copied"`) != 1 || strings.Contains(out, "scanned") {
+		m.t.Fatalf("the trial has to show one event, without a scan of the sent rows:\n%s", out)
+	}
+}
+
+// isLockTimeout reports whether the page says to try again after err.
+func isLockTimeout(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "lock timeout")
+}
+
+// insertStatement returns the statement with which a service inserts an event into the old table.
+func (m *migration) insertStatement(order string, number int) string {
+	return strings.NewReplacer("$1", "'"+order+"'", "$2", "("+strconv.Itoa(number)+")").Replace(m.old.insert)
+}
+
+// awaitOldSender follows step 4.
+func (m *migration) awaitOldSender() {
+	m.t.Helper()
+	m.outbox.eventually("the old sender has sent its last rows", func() bool {
+		return slices.Contains([]string{"0", "DO"}, m.run(m.old.rest)) // the block for Debezium is a DO that ends when this is true
+	})
+}
+
+// changeServices follows step 6.
+func (m *migration) changeServices() {
+	m.t.Helper()
+	m.outbox.exec("grant outbox_writer to service")
 	for i := range m.services {
 		m.services[i].direct.Store(true)
-		o.eventually("a service that inserts into outbox.events", m.services[i].changed.Load)
+		m.outbox.eventually("a service that inserts into outbox.events", m.services[i].changed.Load)
 	}
-	m.run("inserts")
-	stopOldSender()
-	if m.old.usesLog() {
-		m.run("debezium-slot")
+}
+
+// retire follows step 7, and then compares what has arrived with what was written.
+func (m *migration) retire(stopServices func()) {
+	m.t.Helper()
+	m.outbox.eventually("the table is renamed", func() bool {
+		_, err := m.tryPsql(m.block("retire"))
+		if err != nil && !isLockTimeout(err) { // autovacuum may hold a lock
+			m.t.Fatal(err)
+		}
+		return err == nil
+	})
+	if m.publishFromMemory == nil { // a forgotten service works again under the table's old name
+		m.psql("alter table " + m.old.table + "_retired rename to " + m.old.table)
+		m.psql(m.insertStatement(m.openOrder.order, m.openOrder.written+1))
+		m.openOrder.written++
 	}
-	m.run("remove")
 	m.arrived.more(m.t, relayID)
 	stopServices()
-	o.allPublished()
+	m.outbox.allPublished()
 	m.compare()
 }
 
@@ -149,9 +241,7 @@ func (m *migration) handOver(stopOldSender func()) *process {
 		m.outbox.eventually("events that the old sender has not sent", func() bool { return m.run(m.old.rest) != "0" })
 	}
 	m.changeTable("hand-over")
-	m.outbox.eventually("the old sender has sent its last rows", func() bool {
-		return slices.Contains([]string{"0", "DO"}, m.run(m.old.rest)) // the block for Debezium is a DO that ends when this is true
-	})
+	m.awaitOldSender()
 	relay := m.outbox.relay()
 	m.arrived.more(m.t, relayID)
 	return relay
@@ -167,7 +257,7 @@ func (m *migration) changeTable(block string) {
 	defer func() { _ = conn.Close(context.Background()) }()
 	tx, err := conn.Begin(m.t.Context())
 	if err == nil {
-		err = m.insert(m.t.Context(), tx, &m.openOrder, 1)
+		err = m.insert(m.t.Context(), tx, &m.openOrder, 1, false)
 	}
 	if err != nil {
 		m.t.Fatal(err)
@@ -177,13 +267,16 @@ func (m *migration) changeTable(block string) {
 	go func() {
 		for {
 			_, err := m.tryPsql(text)
-			if err == nil || !strings.Contains(err.Error(), "lock timeout") { // the page says to try again then
+			if !isLockTimeout(err) {
 				changed <- err
 				return
 			}
 		}
 	}()
 	m.outbox.eventually(block+" waits for a writer", func() bool {
+		if len(changed) > 0 {
+			m.t.Fatalf("%s has not waited for the writer: %v", block, <-changed)
+		}
 		return m.outbox.count("select count(*) from pg_locks where relation = $1::regclass and not granted and mode <> 'RowExclusiveLock'", m.old.table) > 0
 	})
 	if err := tx.Commit(m.t.Context()); err != nil {
@@ -193,59 +286,6 @@ func (m *migration) changeTable(block string) {
 	if err := stacktest.Await(m.t, changed, block); err != nil {
 		m.t.Fatal(err)
 	}
-}
-
-// startServices lets the services write until stop is called.
-func (m *migration) startServices() (stop func()) {
-	var stops []func()
-	for i := range m.services {
-		s := &m.services[i]
-		conn, err := pgx.Connect(m.t.Context(), m.serviceURL)
-		if err != nil {
-			m.t.Fatal(err)
-		}
-		m.t.Cleanup(func() { _ = conn.Close(context.Background()) })
-		rolledBack := errors.New("rolled back")
-		stops = append(stops, repeat(m.t, func(ctx context.Context) error {
-			time.Sleep(30 * time.Millisecond) // leaves CPU time to the others
-			events := 1 + s.written%3
-			direct := s.direct.Load()
-			for _, result := range []error{rolledBack, nil} {
-				err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-					return errors.Join(m.insert(ctx, tx, s, events), result)
-				})
-				if err != nil && err.Error() != rolledBack.Error() {
-					return err
-				}
-			}
-			s.written += events
-			s.changed.Store(direct)
-			return nil
-		}))
-	}
-	return func() {
-		for _, stop := range stops {
-			stop()
-		}
-	}
-}
-
-// insert adds the next events of a service.
-func (m *migration) insert(ctx context.Context, tx pgx.Tx, s *service, events int) error {
-	statement, remove := m.old.insert, m.old.remove
-	if s.direct.Load() {
-		statement, remove = m.old.direct, ""
-	}
-	for i := range events {
-		if _, err := tx.Exec(ctx, statement, s.order, s.written+i+1); err != nil {
-			return fmt.Errorf("inserting an event: %w", err)
-		}
-	}
-	if remove == "" || events == 1 {
-		return nil
-	}
-	_, err := tx.Exec(ctx, remove, s.order)
-	return err
 }
 
 // compare compares what has arrived with what was written.
@@ -283,13 +323,14 @@ func (m *migration) block(name string) string {
 			text = strings.Replace(text, "COMMIT;", m.page.blocks[m.variant]+"COMMIT;", 1)
 		}
 	}
+	text = strings.NewReplacer("new.sent IS NOT TRUE", m.old.isNew, "sent IS NOT TRUE", m.old.isUnsent).Replace(text)
 	if m.old.usesLog() {
 		text = strings.Replace(text, "-- Only for Debezium: ", "", 1)
 	}
 	return strings.ReplaceAll(text, "old_outbox", m.old.table)
 }
 
-// run runs a block of the page, and returns the last line of the output.
+// run runs a block of the page, and returns the output.
 func (m *migration) run(name string) string {
 	m.t.Helper()
 	return m.psql(m.block(name))
@@ -304,13 +345,12 @@ func (m *migration) psql(code string) string {
 	return out
 }
 
-func (m *migration) tryPsql(code string) (lastLine string, err error) {
+func (m *migration) tryPsql(code string) (output string, err error) {
 	psql := exec.CommandContext(m.t.Context(), "psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", "--tuples-only", "--no-align", m.url)
 	psql.Stdin = strings.NewReader(code)
 	out, err := psql.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%w\n%s\n%s", err, code, out)
 	}
-	text := strings.TrimSpace(string(out))
-	return text[strings.LastIndex(text, "\n")+1:], nil
+	return strings.TrimSpace(string(out)), nil
 }

@@ -26,7 +26,10 @@ type oldOutbox struct {
 	insert   string // what services do now
 	remove   string // how they delete the rows of an order again, in the same transaction; may be empty
 	direct   string // what they do at the end
-	// send sends the events that are due, as the old sender does: it first publishes them, and then notes that.
+
+	isNew, isUnsent string // replace the conditions in the blocks for a table of one's own
+
+	// send sends the events that are due, as the old sender does. It notes that in tx.
 	send func(ctx context.Context, tx pgx.Tx, publish func(...oldMessage) error) error
 }
 
@@ -53,35 +56,56 @@ var debezium = oldOutbox{
 	send: sendFromLog,
 }
 
-var ownTable = oldOutbox{
-	function: "own", rest: "own-rest", table: "messages",
-	create: `create table messages (id bigserial primary key, topic text not null, payload jsonb not null,
-		created_at timestamptz not null default now(), processed_at timestamptz)`,
-	insert: "insert into messages (topic, payload) values ('order.placed', " + payload + ")",
-	direct: `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
-		values ('order', $1::text, 'order.placed', ` + payload + ", 'order/' || $1::text)",
-	send: func(ctx context.Context, tx pgx.Tx, publish func(...oldMessage) error) error {
-		const due = "select id, topic, payload from messages where processed_at is null order by id limit 100 for update"
-		var ids []int64
-		var messages []oldMessage
-		var id int64
-		var m oldMessage
-		rows, _ := tx.Query(ctx, due) // ForEachRow returns the error
-		_, err := pgx.ForEachRow(rows, []any{&id, &m.routingKey, &m.body}, func() error {
-			ids, messages = append(ids, id), append(messages, m)
-			m.body = nil
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		if err := publish(messages...); err != nil {
-			return err
-		}
-		_, err = tx.Exec(ctx, "update messages set processed_at = now() where id = any($1)", ids)
-		return err
-	},
+// ownTable returns an outbox with the table messages, whose sender polls it. isNew and isUnsent are the two conditions that the page gives
+// for such a table. The sender runs the statements in marks for the rows that it has published.
+func ownTable(create, isNew, isUnsent string, marks ...string) oldOutbox {
+	return oldOutbox{
+		function: "own", rest: "own-rest", table: "messages", isNew: isNew, isUnsent: isUnsent,
+		create: "create table messages (id bigint generated always as identity, topic text not null, payload jsonb not null, " + create,
+		insert: "insert into messages (topic, payload) values ('order.placed', " + payload + ") returning id",
+		direct: `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
+			values ('order', $1::text, 'order.placed', ` + payload + ", 'order/' || $1::text)",
+		send: func(ctx context.Context, tx pgx.Tx, publish func(...oldMessage) error) error {
+			var ids []int64
+			var messages []oldMessage
+			var id int64
+			var m oldMessage
+			rows, _ := tx.Query(ctx, "select id, topic, payload from messages where "+isUnsent+" order by id limit 100 for update")
+			_, err := pgx.ForEachRow(rows, []any{&id, &m.routingKey, &m.body}, func() error { // also returns the error of Query
+				ids, messages = append(ids, id), append(messages, m)
+				m.body = nil
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			for _, mark := range marks {
+				if _, err := tx.Exec(ctx, mark+" where id = any($1)", ids); err != nil {
+					return err
+				}
+			}
+			return publish(messages...)
+		},
+	}
 }
+
+// None of these tables has an index on the id.
+var (
+	partitionedByFlag = ownTable(`sent boolean not null default false) partition by list (sent);
+		create table messages_unsent partition of messages for values in (false);
+		create table messages_sent partition of messages for values in (true)`,
+		"new.sent IS NOT TRUE", "sent IS NOT TRUE", "update messages set sent = true")
+	partitionedByStatus = ownTable(`status text not null default 'NEW') partition by list (status);
+		create table messages_new partition of messages for values in ('NEW');
+		create table messages_sending partition of messages for values in ('SENDING');
+		create table messages_sent partition of messages default`,
+		"new.status = 'NEW'", "status <> 'SENT'", "update messages set status = 'SENDING'", "update messages set status = 'SENT'")
+	deletedWhenSent = ownTable(`created_at timestamptz not null default now()) partition by hash (id);
+		create table messages_0 partition of messages for values with (modulus 2, remainder 0);
+		create table messages_1 partition of messages for values with (modulus 2, remainder 1)`,
+		"true", "true", "delete from messages")
+	markedWithTime = ownTable("sent_at timestamptz)", "new.sent_at IS NULL", "sent_at IS NULL", "update messages set sent_at = now()")
+)
 
 const watermillTopic = "orders"
 
@@ -167,13 +191,14 @@ func insertedRow(message []byte) (columns []string) {
 	return columns
 }
 
-// runOldSender sends the old outbox's events until stop is called. It stops between two rounds, so that no event is sent and not noted.
-func (o *outbox) runOldSender(old *oldOutbox) (stop func()) {
+// oldPublisher returns a function that publishes messages as the old sender, and waits for their confirms.
+func (o *outbox) oldPublisher() func(...oldMessage) error {
 	o.tb.Helper()
 	conn, err := amqp.Dial(o.amqpURL)
 	if err != nil {
 		o.tb.Fatal(err)
 	}
+	o.tb.Cleanup(func() { _ = conn.Close() })
 	channel, err := conn.Channel()
 	if err == nil {
 		err = channel.Confirm(false)
@@ -181,7 +206,7 @@ func (o *outbox) runOldSender(old *oldOutbox) (stop func()) {
 	if err != nil {
 		o.tb.Fatal(err)
 	}
-	publish := func(messages ...oldMessage) error {
+	return func(messages ...oldMessage) error {
 		for _, m := range messages {
 			exchange := m.exchange
 			if exchange == "" {
@@ -198,12 +223,16 @@ func (o *outbox) runOldSender(old *oldOutbox) (stop func()) {
 		}
 		return nil
 	}
-	stop = repeat(o.tb, func(ctx context.Context) error {
+}
+
+// runOldSender sends the old outbox's events until stop is called. It stops between two rounds, so that no event is sent and not noted.
+func (o *outbox) runOldSender(old *oldOutbox) (stop func()) {
+	o.tb.Helper()
+	publish := o.oldPublisher()
+	return repeat(o.tb, func(ctx context.Context) error {
 		time.Sleep(20 * time.Millisecond) // leaves CPU time to the others
 		return pgx.BeginFunc(ctx, o.pool, func(tx pgx.Tx) error { return old.send(ctx, tx, publish) })
 	})
-	o.tb.Cleanup(func() { stop(); _ = conn.Close() })
-	return stop
 }
 
 // repeat calls work again and again until stop is called, or until it fails, which fails the test.
