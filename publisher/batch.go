@@ -137,6 +137,8 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	switch cause, vhost := s.awaitConfirm(context.Background(), m, d), s.endpoint.uri.Vhost; {
 	case cause == nil:
 		s.history.recordConfirm(m.Event, m.dest.exchange)
+	case isLoginRefused(cause, m.dest):
+		s.abort(explain(cause, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired"))
 	case isExchangeDenied(cause) && m.dest.exchange == s.opts.Exchange: // the settings are the cause, and not the event
 		s.abort(fmt.Errorf("%w: %w", errExchangeDenied, s.opts.explainExchangeError(cause, vhost)))
 	case isExchangeDenied(cause):

@@ -111,6 +111,14 @@ func isOnlyChannelClosed(err error) bool {
 	return ok && e.Recover && isCausedByEvent(err)
 }
 
+// isLoginRefused reports whether RabbitMQ denied a message for dest because its OAuth 2 plugin returned an error, as it does for an
+// expired token. RabbitMQ's text quotes dest, which producers choose, so a destination that imitates the text does not count.
+func isLoginRefused(err error, dest destination) bool {
+	const plugin = "backend rabbit_auth_backend_oauth2"
+	return replyCode(err) == amqp.AccessRefused && strings.Contains(errorText(err), plugin) &&
+		!strings.Contains(dest.exchange+dest.routingKey, plugin)
+}
+
 // isTopicDenied reports whether RabbitMQ denied a message because the user has no permission for its routing key. In this case the user
 // may publish to the exchange with other routing keys (https://www.rabbitmq.com/docs/access-control#topic-authorisation).
 func isTopicDenied(err error) bool {

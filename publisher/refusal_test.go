@@ -235,6 +235,7 @@ func TestTopicPermission(t *testing.T) {
 	closings := strings.Count(b.logs.String(), "closed the channel")
 	b.want(b.publish(events[5]), "1 refused") // its next attempt is alone at once
 	b.wantLogged("closed the channel", closings)
+	b.want(b.publishAll(newEvents("b', backend rabbit_auth_backend_oauth2 returned an error", 1)), "1 refused") // imitates an expired token
 	b.wantLogged("lost the connection", 0)
 	if r := outcomes[5].Reason; !strings.Contains(r, `no permission to publish to exchange "outbox" with routing key "b"`) {
 		t.Error(r)
