@@ -132,7 +132,7 @@ func (t *term) finish(ctx context.Context) (unmarked int) {
 	}
 	t.eventLog.Flush()
 	if unmarked = len(t.inFlight); unmarked > 0 {
-		t.opts.Logger.Warn("outcomes not saved: the events are sent again in the next term", "events", unmarked)
+		t.opts.Logger.Warn("outcomes not saved: the next owner sends the events again", "events", unmarked)
 	}
 	for _, f := range t.inFlight {
 		t.forget(f)
