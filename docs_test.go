@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,6 +37,34 @@ func TestPageOfMetrics(t *testing.T) {
 		histogram := regexp.MustCompile("_(bucket|sum|count)$").ReplaceAllString(name, "")
 		if !slices.Contains(inCode, name) && !slices.Contains(inCode, histogram) {
 			t.Errorf("there is no metric %s", name)
+		}
+	}
+}
+
+// The tests that integration_test/README.md names for the promises must exist.
+func TestPageOfPromisesNamesExistingTests(t *testing.T) {
+	var code strings.Builder
+	for _, pattern := range []string{"*/*_test.go", "integration_test/*/*_test.go"} {
+		paths, _ := filepath.Glob(pattern)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			code.Write(text)
+		}
+	}
+	page, err := os.ReadFile("integration_test/README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := regexp.MustCompile(`Test[A-Z]\w+`).FindAllString(string(page), -1)
+	if len(names) == 0 {
+		t.Error("the page names no tests")
+	}
+	for _, name := range names {
+		if !strings.Contains(code.String(), "func "+name+"(") {
+			t.Errorf("there is no %s", name)
 		}
 	}
 }

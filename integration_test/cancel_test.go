@@ -204,7 +204,7 @@ func (r *cancelRace) check() {
 	o := r.o
 	o.tb.Logf("answers: %v, last delay: %s", r.answers, r.delay)
 	o.eventually("all events are finished", func() bool {
-		// An event that is held behind a cancelled one may need a scan (docs/guarantees.md, "Limits"). No other event may.
+		// An event that is held behind a cancelled one may need a scan (docs/producers.md). No other event may.
 		o.exec("select outbox.wake_relays() from outbox.events where finished_at is null having bool_and(waits_for = 'key')")
 		return o.count("select count(*) from outbox.events where finished_at is null") == 0
 	})

@@ -61,7 +61,7 @@ func decodeBody(r *http.Request, request any) error {
 		err = cmp.Or(decoder.Decode(request), json.Unmarshal(body, &members))
 	}
 	if err != nil {
-		return badRequest("the body is not as described in docs/api.md: " + err.Error())
+		return badRequest("the body is not as described in docs/operations-page.md: " + err.Error())
 	}
 	return checkNotEmpty(members)
 }
