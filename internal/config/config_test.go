@@ -308,6 +308,8 @@ func TestURLsFromElsewhere(t *testing.T) {
 		{"AMQP_URL", " amqp://app:s3cr3t@mq/\n", ""},
 		{"AMQP_URL", "amqp://app:12#s3cr3t@mq/", "an @ after the host"},
 		{"AMQP_URL", "amqp://app:12?s3cr3t@mq/", "an @ after the host"},
+		{"DATABASE_URL_FILE", "postgres://app:s3cr3t@db/shop", "can't be read"},
+		{"AMQP_URL_FILE", "amqp://app:s3cr3t@mq/", "can't be read"},
 		{"AMQP_URL", "postgres://app:s3cr3t@db/shop", "AMQP scheme must be"},
 	} {
 		_, err := parse(t, map[string]string{test.setting: test.text})

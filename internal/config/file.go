@@ -56,7 +56,7 @@ func (l *Loader) readConfigFile(path string) {
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		l.AddProblem("config", path, "can't be read: "+err.Error())
+		l.AddProblem("config", path, unreadable(err).Error())
 		return
 	}
 	l.filePath = path

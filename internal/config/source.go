@@ -34,13 +34,21 @@ func (s Source) read() (string, error) {
 	}
 	text, err := os.ReadFile(filepath.Clean(s.File))
 	if err != nil {
-		return "", fmt.Errorf("can't be read: %w", err)
+		return "", unreadable(err)
 	}
 	value := strings.TrimSpace(string(text))
 	if value == "" {
 		return "", fmt.Errorf("%s is empty", s.File)
 	}
 	return value, nil
+}
+
+// unreadable returns the error for a file that can't be read. It leaves out the path, which may be a secret in the wrong setting.
+func unreadable(err error) error {
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
+		err = pathErr.Err
+	}
+	return fmt.Errorf("can't be read: %w", err)
 }
 
 func (s Source) readURLs() ([]string, error) {
