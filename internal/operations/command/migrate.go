@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -134,8 +135,10 @@ func (c *MigrateCommand) printGrants(ctx context.Context, env *Env, outboxes []*
 			if statements, err = sql.TenantGrantStatements(o.schema, *c.Tenant); err != nil {
 				return &UsageError{"--tenant " + err.Error()}
 			}
+		case (o.isMatch() || c.IsMany) && c.mayShareRoles(o.entry):
+			o.err = fmt.Errorf("its roles could have the same names as those of another entry: use %s --grants --tenant NAME", o.suggest("migrate"))
 		case o.isMatch() || c.IsMany:
-			if statements, err = sql.TenantGrantStatements(o.schema, o.tenant()); err != nil {
+			if statements, err = sql.TenantGrantStatements(o.schema, rolePrefix(o.entry)+o.schema); err != nil {
 				o.err = fmt.Errorf("the roles can't have the outbox's name, which %w: use %s --grants --tenant NAME", err, o.suggest("migrate"))
 			}
 		default:
@@ -148,10 +151,18 @@ func (c *MigrateCommand) printGrants(ctx context.Context, env *Env, outboxes []*
 	return checkFailures(outboxes)
 }
 
-// tenant returns the name of the outbox as part of the name of a role. It keeps the schema as it is, so that no two get the same name.
-func (o *outbox) tenant() string {
-	if o.entry.Name == "" {
-		return o.schema
+// rolePrefix returns what stands before the schema in the names of the roles of an entry's outboxes.
+func rolePrefix(e *config.Entry) string {
+	if e.Name == "" {
+		return ""
 	}
-	return strings.ReplaceAll(o.entry.Name, "-", "_") + "_" + o.schema
+	return strings.ReplaceAll(e.Name, "-", "_") + "_"
+}
+
+// mayShareRoles reports whether the roles of two entries could get the same name, as eu with the schema west_a and eu-west with the schema a.
+func (c *MigrateCommand) mayShareRoles(e *config.Entry) bool {
+	return slices.ContainsFunc(c.Entries(), func(other config.Entry) bool {
+		a, b := rolePrefix(e), rolePrefix(&other)
+		return other.Name != e.Name && (strings.HasPrefix(a, b) || strings.HasPrefix(b, a))
+	})
 }
