@@ -72,7 +72,9 @@ func TestCopyWorksOrIsRefusedUntilItIsRepaired(t *testing.T) {
 			if test.needsRepair {
 				_, readErr := sql.ReadVersion(t.Context(), conn, "tenant")
 				_, enqueueErr := conn.Exec(t.Context(), "select tenant.enqueue('a', '1', 'e', '{}')")
-				for _, err := range []error{readErr, enqueueErr} {
+				_, updateErr := conn.Exec(t.Context(), `insert into tenant.events (aggregate_type, aggregate_id, event_type, payload)
+					values ('a', '1', 'e', '{}'); update tenant.events set status = 'DISCARDED'`) // a trigger would change the template's row
+				for _, err := range []error{readErr, enqueueErr, updateErr} {
 					if err == nil || !strings.Contains(err.Error(), "copied or renamed") || !strings.Contains(err.Error(), "outbox-relay migrate") {
 						t.Errorf("before the repair: %v", err)
 					}

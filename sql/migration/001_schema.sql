@@ -194,7 +194,9 @@ begin
     raise exception 'event %: status % does not go with published_at %', new.id, new.status, coalesce(new.published_at::text, 'null')
       using errcode = 'check_violation', schema = tg_table_schema, table = tg_table_name, column = 'status';
   end if;
-  if fitting <> new.waits_for or new.published_at <> new.finished_at then
+  if tg_relid <> {{.table_literal}}::regclass then
+    raise exception 'the schema % was copied or renamed: run `outbox-relay migrate` for it', tg_table_schema;
+  elsif fitting <> new.waits_for or new.published_at <> new.finished_at then
     update only {{.schema}}.events
     set waits_for = fitting, waits_on = null, holds_key = fitting <> 'nothing' and coalesce(ordering_key, '') <> '',
         available_at = case when fitting = 'time' then greatest(available_at, clock_timestamp()) else available_at end,
