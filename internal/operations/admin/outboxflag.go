@@ -12,7 +12,9 @@ func AddOutboxFlag(command, name string) string {
 	}
 	flag := "--outbox " + name
 	if !plainName.MatchString(name) || name[0] == '-' {
-		flag = "--outbox='" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+		flag = "--outbox=" + quoteForShell(name)
 	}
 	return strings.Join(slices.Insert(strings.SplitN(command, " ", 3), 2, flag), " ")
 }
+
+func quoteForShell(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 
@@ -47,6 +48,8 @@ func (p *Pause) ResumeCommand() string {
 		return "outbox-relay resume --reason WHY"
 	case plainName.MatchString(*p.EventType):
 		return "outbox-relay resume --event-type=" + *p.EventType + " --reason WHY"
+	case !strings.ContainsFunc(*p.EventType, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return "outbox-relay resume --event-type=" + quoteForShell(*p.EventType) + " --reason WHY"
 	}
 	return "outbox-relay resume --event-type=TYPE --reason WHY"
 }

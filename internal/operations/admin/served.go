@@ -83,7 +83,7 @@ func (s *ServedOutbox) readCounts(ctx context.Context, timeout time.Duration) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := CheckNotLocked(ctx, s.DB, s.Schema); err != nil {
+	if err := CheckNotLocked(ctx, s.DB, s.Schema, false); err != nil {
 		return nil, err
 	}
 	return New(s.DB, s.Schema).readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
@@ -97,10 +97,11 @@ type LockError struct {
 
 func (e *LockError) Error() string { return "table " + e.Table + " is locked by " + e.Holder }
 
-// CheckNotLocked returns a *LockError at once if users of the outbox would have to wait for a lock. Waiting with a timeout instead would
-// take too long, because one transaction may have locked hundreds of outboxes.
-func CheckNotLocked(ctx context.Context, db sql.Database, schema string) error {
-	lock, err := sql.QueryOne(ctx, db, sql.ForDatabase().FindLock, pgx.StrictNamedArgs{"schema": schema}, pgx.RowToStructByName[LockError])
+// CheckNotLocked returns a *LockError at once if readers of the outbox, or with toWrite writers, would have to wait for a lock. Waiting with a
+// timeout instead would take too long, because one transaction may have locked hundreds of outboxes.
+func CheckNotLocked(ctx context.Context, db sql.Database, schema string, toWrite bool) error {
+	args := pgx.StrictNamedArgs{"schema": schema, "to_write": toWrite}
+	lock, err := sql.QueryOne(ctx, db, sql.ForDatabase().FindLock, args, pgx.RowToStructByName[LockError])
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil

@@ -123,7 +123,7 @@ func (o *outbox) open(ctx context.Context, conn *pgx.Conn) (*admin.Outbox, error
 		return nil, err
 	}
 	if o.isOneOfMany {
-		if err := admin.CheckNotLocked(ctx, conn, o.schema); err != nil {
+		if err := admin.CheckNotLocked(ctx, conn, o.schema, true); err != nil {
 			return nil, err
 		}
 	}

@@ -20,7 +20,7 @@ func (c *checker) checkVersion(ctx context.Context, check string) (err error) {
 			return err
 		}
 	}
-	if err := admin.CheckNotLocked(ctx, c.conn, c.opts.Schema); err != nil {
+	if err := admin.CheckNotLocked(ctx, c.conn, c.opts.Schema, true); err != nil {
 		return err
 	}
 	c.version, err = sql.ReadVersion(ctx, c.conn, c.opts.Schema)

@@ -71,7 +71,7 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 // locked outboxes would occupy both connections that the page has for the whole database.
 func (s *server) readStatus(ctx context.Context) (*doctor.Status, error) {
 	if s.opts.Outboxes != nil {
-		if err := admin.CheckNotLocked(ctx, s.opts.DB, s.opts.Schema); err != nil {
+		if err := admin.CheckNotLocked(ctx, s.opts.DB, s.opts.Schema, false); err != nil {
 			return nil, err
 		}
 	}
