@@ -55,6 +55,9 @@ func TestOutagesAreWaitedOut(t *testing.T) {
 			proxy.Cut()
 			relay := o.via(database.URL, broker.URL).relay(noScan, "--confirm-timeout=2s")
 			relay.notReady(part)
+			if server == "PostgreSQL" { // the relay is also not ready before its first attempt
+				relay.says("waiting for the database")
+			}
 			proxy.Resume(t)
 			relay.ready()
 			if server == "PostgreSQL" {

@@ -105,9 +105,9 @@ func TestEveryFieldArrives(t *testing.T) {
 		if err := enqueue(t.Context(), "commit", full, newEvent("19"), later); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		const row = "select concat_ws('|', aggregate_type, aggregate_id, event_type, payload, headers, coalesce(routing_key, 'null'), " +
+		const row = "select concat_ws('|', aggregate_type, aggregate_id, event_type, payload, headers::jsonb, coalesce(routing_key, 'null'), " +
 			"coalesce(exchange, 'null'), coalesce(content_type, 'null'), status, available_at - created_at, coalesce(ordering_key, 'null'), bulk, " +
-			"properties, mandatory, payload_bytes) from "
+			"properties::jsonb, mandatory, payload_bytes) from "
 		got := queryOne[string](t, pool, row+table+" where id = $1", id)
 		if got != `order|17|order.placed|{"b":1,  "b":2}|{"a": 1, "b": ["c"]}|key||x/y|PENDING|01:30:00|customer/7|t|{"priority": 5}|f` {
 			t.Errorf("%s: %s", name, got)
@@ -222,7 +222,7 @@ func TestTraceContextIsTakenFromTheContext(t *testing.T) {
 		if err := enqueueFuncs["pgx"](test.ctx, "commit", test.event); err != nil {
 			t.Fatal(err)
 		}
-		got := queryOne[string](t, pool, "select coalesce(headers::text, 'none') from outbox.events order by sequence desc limit 1")
+		got := queryOne[string](t, pool, "select coalesce(headers::jsonb::text, 'none') from outbox.events order by sequence desc limit 1")
 		if got != test.want {
 			t.Errorf("headers %s, want %s", got, test.want)
 		}
