@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -86,7 +87,7 @@ func (d *Dispatcher) showLife(ctx context.Context, id scanner.Term, timer *time.
 // prune deletes old events until ctx is done.
 func (d *Dispatcher) prune(ctx context.Context) {
 	refusalLog := throttle.Throttle{Interval: time.Hour}
-	for wait := time.Second; sleep(ctx, wait, nil); {
+	for wait := time.Second; chans.Sleep(ctx, wait, nil); {
 		var pruned scanner.PruneResult
 		var err error
 		if pruned, wait, err = d.table.Prune(ctx); err != nil && ctx.Err() == nil {

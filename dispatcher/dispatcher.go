@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -100,8 +101,8 @@ func (d *Dispatcher) ScanInterval() time.Duration { return time.Duration(d.scanI
 // SetScanInterval changes the scan interval while the relay runs.
 func (d *Dispatcher) SetScanInterval(interval time.Duration) {
 	d.scanInterval.Store(int64(interval))
-	signal(d.intervalChanged)
-	signal(d.reportNow)
+	chans.Signal(d.intervalChanged)
+	chans.Signal(d.reportNow)
 }
 
 // DatabaseError returns the last error of the database while the relay waits for it to recover, and nil while the database works.
@@ -154,31 +155,3 @@ func (noListener) Requested() <-chan struct{}         { return nil }
 func (noListener) ConnectionChanged() <-chan struct{} { return nil }
 func (noListener) NotifyOthers(context.Context) error { return nil }
 func (noListener) RoundTrip() (time.Duration, bool)   { return 0, false }
-
-// signal sends a value to a channel of capacity 1, unless it already contains one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// received reports whether a channel is closed or has a value, which it takes.
-func received(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-// sleep waits for a duration, or until a value comes from wake. It returns false if ctx is done.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 var (
@@ -137,7 +138,7 @@ func (l *fakeListener) RoundTrip() (time.Duration, bool)   { return time.Millise
 func (l *fakeListener) NotifyOthers(context.Context) error {
 	l.outbox.notify(func(other *fakeListener) {
 		if other != l {
-			signal(other.requested)
+			chans.Signal(other.requested)
 		}
 	})
 	return nil
@@ -145,5 +146,5 @@ func (l *fakeListener) NotifyOthers(context.Context) error {
 
 func (l *fakeListener) setDown(isDown bool) {
 	l.isDown.Store(isDown)
-	signal(l.changed)
+	chans.Signal(l.changed)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -111,14 +112,14 @@ func (o *outbox) insertSilently(n int, eventType string, columnsAndValues ...str
 func (o *outbox) insert(n int, eventType string, columnsAndValues ...string) {
 	o.t.Helper()
 	o.insertSilently(n, eventType, columnsAndValues...)
-	o.notify(func(l *fakeListener) { signal(l.notified) })
+	o.notify(func(l *fakeListener) { chans.Signal(l.notified) })
 }
 
 // operate executes an operator's statement, and notifies the relays as its function would.
 func (o *outbox) operate(statement string, args ...any) {
 	o.t.Helper()
 	o.exec(statement, args...)
-	o.notify(func(l *fakeListener) { signal(l.requested) })
+	o.notify(func(l *fakeListener) { chans.Signal(l.requested) })
 }
 
 func (o *outbox) notify(notify func(*fakeListener)) {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
@@ -37,7 +38,7 @@ func (o *outage) wait(ctx context.Context, err error) bool {
 		o.log.Warn("waiting for the database", "error", err)
 	}
 	wait := min(max(downFor, minOutageWait), maxOutageWait)
-	return sleep(ctx, wait-rand.N(wait/2), nil) // random, so that many outboxes do not try at the same moment
+	return chans.Sleep(ctx, wait-rand.N(wait/2), nil) // random, so that many outboxes do not try at the same moment
 }
 
 // end records that the database works.

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -170,7 +171,7 @@ func (r *randomRun) write(conn *pgx.Conn, writer, keys int) {
 		}
 		written[key] += n
 		total += n
-		r.notify(func(l *fakeListener) { signal(l.notified) })
+		r.notify(func(l *fakeListener) { chans.Signal(l.notified) })
 	}
 }
 
@@ -211,6 +212,6 @@ func (r *randomRun) actAsOperator() {
 		if err != nil {
 			r.t.Error(err)
 		}
-		r.notify(func(l *fakeListener) { signal(l.requested) })
+		r.notify(func(l *fakeListener) { chans.Signal(l.requested) })
 	}
 }

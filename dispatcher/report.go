@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
@@ -17,7 +18,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
 	var saved event.Report
 	var savedAt time.Time
-	for wait := time.Second; sleep(ctx, wait, d.reportNow); {
+	for wait := time.Second; chans.Sleep(ctx, wait, d.reportNow); {
 		d.eventLog.Flush()
 		report := d.Report()
 		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)

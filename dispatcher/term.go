@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
@@ -93,7 +94,7 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 		t.requestScan()
 		claimed := false
 		switch {
-		case received(t.broker.Ready()):
+		case chans.Received(t.broker.Ready()):
 			t.brokerLostAt = time.Time{}
 			var err error
 			if claimed, err = t.claim(confirmCtx); err != nil {
@@ -166,7 +167,7 @@ func (t *term) wait(ctx context.Context, timer *time.Timer) error {
 		return t.handleScanPart(found)
 	}
 	t.receiveOutcomes()
-	if received(t.listener.Notified()) {
+	if chans.Received(t.listener.Notified()) {
 		t.handleNotification()
 	}
 	return nil

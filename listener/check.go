@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -31,7 +32,7 @@ func (l *Listener) checkAfterNotifications(ctx context.Context) {
 		case <-repeat:
 		case <-l.checkRequested:
 			time.Sleep(minCheckDelay)
-			drain(l.checkRequested)
+			chans.Received(l.checkRequested)
 			delay = 2 * minCheckDelay
 		}
 		repeat = nil
@@ -78,7 +79,7 @@ func (l *Listener) check(ctx context.Context) (mustRepeat bool, err error) {
 		}
 	}
 	for _, s := range l.withoutCounter {
-		signal(s.notified)
+		chans.Signal(s.notified)
 	}
 	return mustRepeat || l.mayBeLocked, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -177,7 +178,7 @@ func TestNotifierWakesItsOutboxOnce(t *testing.T) {
 		if woken := len(s.Notified()) > 0; woken != step.wakes {
 			t.Errorf("step %d: woken is %t", i, woken)
 		}
-		drain(s.Notified())
+		chans.Received(s.Notified())
 	}
 }
 

@@ -28,6 +28,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgxlisten"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -127,12 +128,8 @@ func (l *Listener) Run(ctx context.Context) {
 // connect opens the connection that LISTENs. pgxlisten calls it at the start, and again after each failure. After a failure, connect first
 // waits, so that it does not burden the database.
 func (l *Listener) connect(ctx context.Context) (*pgx.Conn, error) {
-	if _, hasFailed := l.outage.Age(); hasFailed {
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(l.backOff.NextBackOff()):
-		}
+	if _, hasFailed := l.outage.Age(); hasFailed && !chans.Sleep(ctx, l.backOff.NextBackOff(), nil) {
+		return nil, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -145,7 +142,7 @@ func (l *Listener) HandleBacklog(_ context.Context, _ string, conn *pgx.Conn) er
 	l.mu.Lock()
 	l.session = &session{socket: conn.PgConn().Conn()}
 	l.mu.Unlock()
-	signal(l.pingRequested)
+	chans.Signal(l.pingRequested)
 	return nil
 }
 
@@ -165,7 +162,7 @@ func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notificatio
 	}
 	l.mu.Unlock()
 	if number != 0 {
-		signal(l.checkRequested)
+		chans.Signal(l.checkRequested)
 	}
 	if schema == "" && sender == l.id && s != nil {
 		return l.handlePing(ctx, conn, s)
@@ -191,7 +188,7 @@ func (l *Listener) handleError(ctx context.Context, err error) {
 // signalConnectionChanged tells all subscriptions that notifications begin or cease to arrive. The caller holds l.mu.
 func (l *Listener) signalConnectionChanged() {
 	for _, sub := range l.subscriptions {
-		signal(sub.connectionChanged)
+		chans.Signal(sub.connectionChanged)
 	}
 }
 
@@ -205,20 +202,4 @@ func (l *Listener) notify(ctx context.Context, schema string) error {
 		}
 		return err
 	})
-}
-
-// signal sends a value to a channel of capacity 1. If the channel already contains a value, signal does nothing.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// drain empties a channel of capacity 1.
-func drain(c <-chan struct{}) {
-	select {
-	case <-c:
-	default:
-	}
 }

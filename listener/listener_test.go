@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
@@ -21,10 +22,10 @@ func TestTerminatedConnectionComesBack(t *testing.T) {
 	t.Parallel()
 	b := start(t)
 	for range 20 {
-		drain(b.ConnectionChanged())
+		chans.Received(b.ConnectionChanged())
 		b.reconnect(b.terminate)
 		b.await(b.ConnectionChanged(), "the outbox is told to poll")
-		drain(b.Notified())
+		chans.Received(b.Notified())
 		b.insert()
 		b.await(b.Notified(), "a notification on the new connection")
 		b.eventually("there is only the new connection", func() bool { return b.sessions() == 1 })
@@ -64,7 +65,7 @@ func TestPingOfALostSessionIsNotMissed(t *testing.T) {
 		b.terminate() // at once, because the listener waits only five seconds for the ping
 		return nil
 	}))
-	b.reconnect(func() { signal(b.pingRequested) })
+	b.reconnect(func() { chans.Signal(b.pingRequested) })
 	if n := b.logged("listener is down"); n != 1 {
 		t.Errorf("the listener was down %d times, want once: the new connection was given up for the old one's ping", n)
 	}

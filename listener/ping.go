@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -97,7 +98,7 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 		l.logConnected()
 		l.countersFoundAt = time.Time{} // this may be another server
 		l.signalConnectionChanged()
-		signal(l.checkRequested) // for writers that are silent because of a notification that came before the LISTEN
+		chans.Signal(l.checkRequested) // for writers that are silent because of a notification that came before the LISTEN
 	}
 	return nil
 }

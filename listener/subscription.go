@@ -3,6 +3,8 @@ package listener
 import (
 	"context"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 // Subscription tells one outbox when it may have news. Any goroutine may call its methods.
@@ -32,9 +34,9 @@ func (s *Subscription) Open() {
 	defer l.mu.Unlock()
 	l.subscriptions[s.schema], l.countersFoundAt = s, time.Time{}
 	if _, isDown := l.outage.Age(); isDown {
-		signal(s.connectionChanged)
+		chans.Signal(s.connectionChanged)
 	}
-	signal(l.checkRequested) // for writers that are silent because of a notification that came before this call
+	chans.Signal(l.checkRequested) // for writers that are silent because of a notification that came before this call
 }
 
 // Close ends the subscription.
@@ -70,10 +72,10 @@ func (s *Subscription) NotifyOthers(ctx context.Context) error {
 // the next one, the check that follows need not wake the outbox again. The caller holds Listener.mu.
 func (s *Subscription) recordNotification(number int64) {
 	if number == 0 {
-		signal(s.requested)
+		chans.Signal(s.requested)
 		return
 	}
-	signal(s.notified)
+	chans.Signal(s.notified)
 	if number == s.known+1 {
 		s.known = number
 	}
@@ -83,7 +85,7 @@ func (s *Subscription) recordNotification(number int64) {
 // after that. The caller holds Listener.mu.
 func (s *Subscription) recordCounter(value int64, isCommitting bool) {
 	if isOnlyCommitRunning := isCommitting && value == s.known+1; value != s.known && !isOnlyCommitRunning {
-		signal(s.notified)
+		chans.Signal(s.notified)
 	}
 	if !isCommitting {
 		s.known = value

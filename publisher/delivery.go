@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 // resendDelay is the RetryAfter of an event that could not be written to its channel, usually because a new one is being opened.
@@ -36,14 +37,8 @@ type delivery struct {
 
 // isOver reports whether RabbitMQ has answered the message, or its channel is closed.
 func (d *delivery) isOver() bool {
-	if confirm := d.confirm.Load(); confirm != nil {
-		select {
-		case <-confirm.Done():
-			return true
-		default:
-		}
-	}
-	return false
+	confirm := d.confirm.Load()
+	return confirm != nil && chans.Received(confirm.Done())
 }
 
 // send waits for room in the write buffer, and sends m on ch, or on the main channel if ch is nil. If it can't, it sets the outcome of m,
@@ -96,7 +91,7 @@ func (s *session) awaitConfirm(ctx context.Context, m *message, d *delivery) (ca
 	// When a channel is closed, the AMQP client reports a nack for each message without an answer.
 	if d.isOver() && (confirm.Acked() || !d.channel.IsClosed()) {
 		if m.outcome = answerOutcome(m.dest, confirm.Acked(), s.forget(d) && !d.isDelayed); !confirm.Acked() {
-			signal(s.nacked)
+			chans.Signal(s.nacked)
 		}
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
@@ -44,10 +45,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor.Round(time.Second))
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(delays.NextBackOff()):
-		}
+		chans.Sleep(ctx, delays.NextBackOff(), nil)
 	}
 	return nil
 }

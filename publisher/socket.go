@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 const (
@@ -55,7 +57,7 @@ func (s *socket) Write(p []byte) (int, error) {
 		s.buffer = writeBuffers.Get().(*bytes.Buffer)
 	}
 	if s.batches.Load() == 0 || s.buffer.Len()+len(p) >= minWriteSize {
-		signal(s.written)
+		chans.Signal(s.written)
 	}
 	return s.buffer.Write(p)
 }
@@ -65,7 +67,7 @@ func (s *socket) beginBatch() { s.batches.Add(1) }
 
 func (s *socket) endBatch() {
 	s.batches.Add(-1)
-	signal(s.written)
+	chans.Signal(s.written)
 }
 
 func (s *socket) endTurn() {
@@ -100,13 +102,5 @@ func (s *socket) flush(ctx context.Context) {
 		if data.Cap() <= 2*writeBufferSize { // the memory of a very large message is freed
 			writeBuffers.Put(data)
 		}
-	}
-}
-
-// signal sends a value to a channel with a capacity of one, unless it contains one already.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -58,7 +59,7 @@ func (c *checks) run(ctx context.Context) error {
 			if err != nil || len(c.problems) > 0 {
 				checkSetup = time.After(checkInterval)
 			}
-			sleep(ctx, time.Second, nil) // so that many requests cause few checks
+			chans.Sleep(ctx, time.Second, nil) // so that many requests cause few checks
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/listener"
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -68,7 +69,7 @@ func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 	connectionsCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()
 	connections.Go(func() {
-		for ; connectionsCtx.Err() == nil; sleep(connectionsCtx, time.Second, nil) {
+		for ; connectionsCtx.Err() == nil; chans.Sleep(connectionsCtx, time.Second, nil) {
 			primary.Check(connectionsCtx)
 		}
 	})

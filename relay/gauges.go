@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -147,7 +148,7 @@ func (t *tableGauges) readOnRequest(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case delay := <-t.requests:
-			sleep(ctx, delay, nil)
+			chans.Sleep(ctx, delay, nil)
 			t.read(ctx)
 		}
 	}

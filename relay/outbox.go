@@ -12,6 +12,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/dispatcher"
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
@@ -54,7 +55,7 @@ func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, delay 
 	r.locked(func() { r.outboxes[name] = o })
 	e.db.running.Go(func() error {
 		defer r.locked(func() { delete(r.outboxes, name) })
-		sleep(ctx, delay, nil)
+		chans.Sleep(ctx, delay, nil)
 		r.locked(func() { o.problem = errNoAnswer })
 		return o.serve(ctx)
 	})
@@ -79,7 +80,7 @@ func (o *outbox) serve(ctx context.Context) error {
 		if downFor, _ := o.problemLog.Age(); err != nil && !isSchemaError(err) {
 			wait = min(max(downFor, minOutageWait), maxOutageWait)
 		}
-		sleep(ctx, wait, o.intervalChanged)
+		chans.Sleep(ctx, wait, o.intervalChanged)
 	}
 	if !sql.IsPattern(o.schema) {
 		o.log.Info("stopped", "cause", context.Cause(ctx), "unsettled", o.unmarked)
@@ -158,7 +159,7 @@ func (o *outbox) run(ctx context.Context) error {
 func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks) dispatcher.Options {
 	r, e := o.relay, o.entry
 	options := dispatcher.Options{
-		BatchSize: e.BatchSize, Grace: e.Grace, Budget: r.budget, CheckSetup: func() { signal(checks.requested) },
+		BatchSize: e.BatchSize, Grace: e.Grace, Budget: r.budget, CheckSetup: func() { chans.Signal(checks.requested) },
 		Policy: dispatcher.Policy{
 			MaxAttempts: e.MaxAttempts, BackoffBase: e.BackoffBase, BackoffMax: e.BackoffMax,
 			Unroutable: dispatcher.UnroutablePolicy(e.Unroutable), ContinueAfterDead: e.AfterDead == "continue",
@@ -204,21 +205,4 @@ func (o *outbox) checkMatch(ctx context.Context, conn *pgx.Conn) error {
 func isSchemaError(err error) bool {
 	_, ok := errors.AsType[*sql.SchemaError](err)
 	return ok
-}
-
-// signal sends a value to a channel of capacity 1, unless it already contains one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// sleep waits for a duration, or until ctx is done or a value comes from wake.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-time.After(d):
-	}
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/dispatcher"
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -167,7 +168,7 @@ func (r *Relay) SetScanInterval(name string, interval time.Duration) {
 	}
 	for _, o := range r.outboxes {
 		if o.entry.Name == name {
-			signal(o.intervalChanged)
+			chans.Signal(o.intervalChanged)
 			if o.dispatcher != nil {
 				o.dispatcher.SetScanInterval(o.entry.ScanInterval)
 			}

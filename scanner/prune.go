@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -58,9 +59,7 @@ func PruneAll(ctx context.Context, conn *pgx.Conn, schema string, olderThan time
 		if more, err := p.step(ctx, &result); err != nil || !more {
 			return result, err
 		}
-		select {
-		case <-time.After(time.Since(began)):
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, time.Since(began), nil) {
 			return result, context.Cause(ctx)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 const (
@@ -55,10 +57,8 @@ func retryWhileLocked(ctx context.Context, query func() error) error {
 		if isRetryCutShort := err != nil && ctx.Err() != nil && pause > lockTimeout; !isLockTimeout(err) && !isRetryCutShort {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, pause, nil) {
 			return fmt.Errorf("%w: %w", errTableLocked, ctx.Err())
-		case <-time.After(pause):
 		}
 	}
 }

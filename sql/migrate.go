@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 // While a migration waits for a table's lock, PostgreSQL makes all writers wait behind it. So it waits only briefly, and tries again.
@@ -40,10 +42,8 @@ func Migrate(ctx context.Context, conn *pgx.Conn, schema string, progress func(l
 		if err := m.Try(ctx, conn); !errors.Is(err, ErrLocked) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, MigrationRetryInterval, nil) {
 			return fmt.Errorf("migrating schema %q: %w: %w", schema, ErrLocked, context.Cause(ctx))
-		case <-time.After(MigrationRetryInterval):
 		}
 	}
 }

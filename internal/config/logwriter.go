@@ -5,6 +5,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 const (
@@ -45,7 +47,7 @@ func (w *LogWriter) Write(line []byte) (int, error) {
 	} else {
 		w.buffer = append(w.buffer, line...)
 	}
-	w.wakeUp()
+	chans.Signal(w.wake)
 	return len(line), nil
 }
 
@@ -53,19 +55,11 @@ func (w *LogWriter) Write(line []byte) (int, error) {
 func (w *LogWriter) Close() {
 	w.mu.Lock()
 	w.closed = true
-	w.wakeUp()
+	chans.Signal(w.wake)
 	w.mu.Unlock()
 	select {
 	case <-w.done:
 	case <-time.After(closeTimeout):
-	}
-}
-
-// wakeUp makes the goroutine look for lines to write.
-func (w *LogWriter) wakeUp() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
 	}
 }
 
@@ -87,7 +81,7 @@ func (w *LogWriter) run() {
 			} else if lost > 0 {
 				w.reportLost(lost)
 				lost = 0
-				w.wakeUp()
+				chans.Signal(w.wake)
 				continue // even after Close, to write the line that reportLost has logged
 			}
 		}

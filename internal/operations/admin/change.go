@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -210,10 +211,8 @@ func (c *Change) waitForTurn(ctx context.Context, n int) error {
 		c.nextBatchAt = time.Now().Add(wait).Add(event.ToDuration(float64(n) / c.Rate))
 	}
 	c.mu.Unlock()
-	select {
-	case <-time.After(wait):
-		return nil
-	case <-ctx.Done():
+	if !chans.Sleep(ctx, wait, nil) {
 		return errStopped
 	}
+	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
 const (
@@ -30,10 +32,8 @@ func configureGC(ctx context.Context, lookupEnv func(string) (string, bool)) {
 			limit = needed
 			debug.SetMemoryLimit(limit)
 		}
-		select {
-		case <-ctx.Done():
+		if !chans.Sleep(ctx, time.Second, nil) {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -66,7 +67,7 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 			return struct{}{}, err
 		})
 		pending = slices.DeleteFunc(slices.Clone(pending), func(o *outbox) bool { return !errors.Is(o.err, sql.ErrLocked) })
-		if len(pending) == 0 || !sleep(ctx, wait) {
+		if len(pending) == 0 || !chans.Sleep(ctx, wait, nil) {
 			break
 		}
 		for _, o := range pending {
@@ -80,16 +81,6 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 		fmt.Fprintln(env.Stdout, formatOutboxCount(len(outboxes))+" up to date")
 	}
 	return err
-}
-
-// sleep waits for d, and reports whether it has done so before ctx was done.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // ownerRemedy is the remedy if a migration lacks a privilege.

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
@@ -65,10 +66,7 @@ func (c *checker) checkWakeUpLocks(ctx context.Context, check string) error {
 	before, err := query[wakeUpLock](ctx, c, c.statements.DoctorWakeupLocks)
 	var after []wakeUpLock
 	if len(before) > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(maxCommitDuration):
-		}
+		chans.Sleep(ctx, maxCommitDuration, nil)
 		after, err = query[wakeUpLock](ctx, c, c.statements.DoctorWakeupLocks)
 	}
 	switch i := slices.IndexFunc(after, func(l wakeUpLock) bool { return slices.Contains(before, l) }); {

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 )
 
@@ -88,10 +89,7 @@ func (s *server) signIn(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	s.opts.Logger.Warn("wrong token at the operations page", "client", r.RemoteAddr)
-	select {
-	case <-time.After(wrongTokenDelay):
-	case <-r.Context().Done():
-	}
+	chans.Sleep(r.Context(), wrongTokenDelay, nil)
 	s.render(w, r, http.StatusForbidden, "sign-in", signInData{Next: next, Wrong: true})
 }
 
