@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // IsRefusal reports whether PostgreSQL has answered a statement with an error that one of its rows may have caused. The statement has
@@ -34,10 +36,7 @@ func severity(pg *pgconn.PgError) string { return cmp.Or(pg.SeverityUnlocalized,
 var errTableLocked = errors.New("another session has locked the table (see pg_locks)")
 
 // isLockTimeout reports whether a statement failed because it waited longer than lock_timeout for another session's lock.
-func isLockTimeout(err error) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.Code == "55P03"
-}
+func isLockTimeout(err error) bool { return sql.ErrorCode(err) == "55P03" }
 
 // isReadOnly reports whether the server refuses to write. A standby even refuses to read the table owner, because that is unlogged.
 func isReadOnly(err error) bool {

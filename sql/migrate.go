@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
@@ -185,8 +184,7 @@ func describeHolders(holders []lockHolder) string {
 
 // isLockFailure reports whether a statement has failed because another transaction holds a lock.
 func isLockFailure(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (pgErr.Code == "55P03" || pgErr.Code == "40P01") // lock_not_available, deadlock_detected
+	return ErrorCode(err) == "55P03" || ErrorCode(err) == "40P01" // lock_not_available, deadlock_detected
 }
 
 // migrationStatement returns the statement that executes body if the schema has the version before this one. The statement

@@ -2,6 +2,7 @@ package sql
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -75,4 +76,12 @@ func QueryOne[T any](ctx context.Context, db Database, text string, args pgx.Str
 		return row, pgx.ErrNoRows
 	}
 	return list[0], nil
+}
+
+// ErrorCode returns the code of an error that PostgreSQL has sent (appendix A of its manual), and "" for other errors.
+func ErrorCode(err error) string {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pgErr.Code
+	}
+	return ""
 }

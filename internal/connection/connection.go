@@ -15,6 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // Timeout is the timeout for connecting to PostgreSQL if the URL does not set connect_timeout.
@@ -76,17 +78,14 @@ func ExplainError(err error) error {
 	if !ok {
 		return err
 	}
-	remedy := ""
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		remedy = map[string]string{
-			"28000": "; correct the user, or allow it to connect: pg_hba.conf, alter role ... login",
-			"28P01": "; correct the user or its password",
-			"3D000": "; correct the database's name, or create it",
-			"42501": "; grant connect on the database to the user",
-			"42704": "; remove this parameter from the URL",
-			"53300": "; raise the connection limit of the role, the database or the server (max_connections)",
-		}[pgErr.Code]
-	}
+	remedy := map[string]string{
+		"28000": "; correct the user, or allow it to connect: pg_hba.conf, alter role ... login",
+		"28P01": "; correct the user or its password",
+		"3D000": "; correct the database's name, or create it",
+		"42501": "; grant connect on the database to the user",
+		"42704": "; remove this parameter from the URL",
+		"53300": "; raise the connection limit of the role, the database or the server (max_connections)",
+	}[sql.ErrorCode(err)]
 	return fmt.Errorf("connecting to PostgreSQL as user %q, database %q (--database-url, DATABASE_URL or libpq's PG* variables): %w%s",
 		connectErr.Config.User, cmp.Or(connectErr.Config.Database, connectErr.Config.User), ShortenError(err), remedy)
 }

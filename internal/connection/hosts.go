@@ -2,7 +2,6 @@ package connection
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // hostInterval is the time that a host of a URL has to answer before the next one is tried, too. It is also the time between two attempts
@@ -95,7 +96,7 @@ func findHost(ctx context.Context, c *pgconn.Config, hosts []host) (server, erro
 				return server{hosts[r.index], r.startedAt}, nil
 			}
 			errs[r.index] = r.err
-			if pgErr, ok := errors.AsType[*pgconn.PgError](r.err); !ok || pgErr.Code != "28P01" { // invalid_password
+			if sql.ErrorCode(r.err) != "28P01" { // invalid_password
 				toRepeat = append(toRepeat, r.index)
 			}
 		case <-tick.C:

@@ -68,7 +68,7 @@ func (o *Outbox) explain(ctx context.Context, err error) error {
 
 // explainPrivilege adds a remedy to err if the role lacks a privilege. Otherwise, it returns err.
 func (o *Outbox) explainPrivilege(ctx context.Context, err error) error {
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgErr.Code != "42501" { // insufficient_privilege
+	if sql.ErrorCode(err) != "42501" { // insufficient_privilege
 		return err
 	}
 	role, roleErr := queryRow(ctx, o, "select quote_ident(current_user)", nil, pgx.RowTo[string])

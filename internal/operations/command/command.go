@@ -4,18 +4,16 @@
 package command
 
 import (
-	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"os"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // CLI is the command line of outbox-relay.
@@ -96,15 +94,4 @@ type UsageError struct{ text string }
 
 func (e *UsageError) Error() string { return e.text }
 
-// explainMissingPrivilege adds remedy to err if the database role lacks a privilege. It returns other errors unchanged.
-func explainMissingPrivilege(err error, remedy string) error {
-	if isMissingPrivilege(err) {
-		return fmt.Errorf("%w; %s", err, remedy)
-	}
-	return err
-}
-
-func isMissingPrivilege(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == "42501" // insufficient_privilege
-}
+func isMissingPrivilege(err error) bool { return sql.ErrorCode(err) == "42501" } // insufficient_privilege

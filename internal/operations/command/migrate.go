@@ -96,8 +96,10 @@ func tryMigration(ctx context.Context, conn *pgx.Conn, o *outbox, m *sql.Migrato
 	if err := o.checkMatch(ctx, conn); err != nil {
 		return err
 	}
-	if err := m.Try(ctx, conn); err != nil {
-		return explainMissingPrivilege(err, ownerRemedy)
+	if err := m.Try(ctx, conn); isMissingPrivilege(err) {
+		return fmt.Errorf("%w; %s", err, ownerRemedy)
+	} else if err != nil {
+		return err
 	}
 	// Default privileges may have let untrusted roles in. That is an error if a pattern has found the schema, and otherwise a warning.
 	if o.isMatch() {

@@ -219,7 +219,4 @@ func visitInTurn(ctx context.Context, outboxes []*outbox, visit func(*pgx.Conn, 
 }
 
 // isConnectionLimit reports whether err means that the role, the database or the server has no free connection.
-func isConnectionLimit(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == "53300" // too_many_connections
-}
+func isConnectionLimit(err error) bool { return sql.ErrorCode(err) == "53300" } // too_many_connections

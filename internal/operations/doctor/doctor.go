@@ -110,7 +110,7 @@ func (c *checker) run(ctx context.Context, name string, check func(ctx context.C
 // FromError returns the Failure of a check that ended with err, with a remedy if there is one that fits.
 func FromError(check string, err error) setup.Finding {
 	f := setup.Finding{Check: check, Level: setup.Failure, Text: err.Error()}
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42501" { // insufficient_privilege
+	if sql.ErrorCode(err) == "42501" { // insufficient_privilege
 		f.Remedy = grantRemedy
 	} else if pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded) {
 		f.Remedy = advise("the server is busy or unreachable, or a session holds a lock: see its log, and the view pg_locks")
