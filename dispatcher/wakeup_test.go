@@ -109,8 +109,7 @@ func TestRealListenerReportsWritersAndOperators(t *testing.T) {
 		},
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	subscription := l.NewSubscription("outbox")
-	subscription.Open()
+	subscription := l.Subscribe("outbox")
 	var listening sync.WaitGroup
 	listening.Go(func() { l.Run(t.Context()) })
 	t.Cleanup(listening.Wait)

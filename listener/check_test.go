@@ -21,9 +21,7 @@ func (b *fixture) addOutbox(schema string) *Subscription {
 	if err := b.useConn(b.tb.Context(), func(conn *pgx.Conn) error { return sql.Migrate(b.tb.Context(), conn, schema, nil) }); err != nil {
 		b.tb.Fatal(err)
 	}
-	s := b.NewSubscription(schema)
-	s.Open()
-	return s
+	return b.Subscribe(schema)
 }
 
 // begin runs statements in a transaction, which is rolled back at the end of the test unless it has ended before.
@@ -116,8 +114,7 @@ func TestWriterThatIsCommittingWhenTheSubscriptionBeginsIsFound(t *testing.T) {
 	b := start(t)
 	b.addOutbox("late").Close()
 	b.awaitRest()
-	silent, late := b.beginSilentCommit("late"), b.NewSubscription("late")
-	late.Open()
+	silent, late := b.beginSilentCommit("late"), b.Subscribe("late")
 	b.commit(silent)
 	b.await(late.Notified(), "the outbox is woken")
 }
@@ -165,7 +162,7 @@ func TestOutboxIsCheckedAgainAfterItWasLockedOrReplaced(t *testing.T) {
 func TestNotifierWakesItsOutboxOnce(t *testing.T) {
 	t.Parallel()
 	l := New(Options{})
-	s := l.NewSubscription("outbox")
+	s := l.Subscribe("outbox")
 	for i, step := range []struct {
 		notified, counter int64 // the number in a notification, or else the value that a check reads
 		wakes             bool

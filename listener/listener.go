@@ -68,7 +68,6 @@ type Listener struct {
 	subscriptions map[string]*Subscription // by schema
 	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
 	outage        throttle.Throttle
-	wasConnected  bool // whether there has ever been a connection
 
 	// The result of the last search for the counters. mu guards these fields, too.
 	countersFoundAt time.Time                // zero if the next check has to search again

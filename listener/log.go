@@ -21,8 +21,7 @@ func (l *Listener) logFailed(err error) {
 func (l *Listener) logConnected() {
 	if downFor, wasDown := l.outage.Reset(); wasDown {
 		l.opts.Logger.Info("listener is back", "down_for", downFor.Round(time.Millisecond))
-	} else if !l.wasConnected {
+	} else {
 		l.opts.Logger.Info("listener is connected")
 	}
-	l.wasConnected = true
 }

@@ -59,8 +59,7 @@ func listen(tb testing.TB, url, listenURL string) *fixture {
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, UseConn: b.useConn,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
-	b.Subscription = b.NewSubscription("outbox")
-	b.Open()
+	b.Subscription = b.Subscribe("outbox")
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { b.Run(ctx) })

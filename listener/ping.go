@@ -86,7 +86,7 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 	if isVerified {
 		return nil
 	}
-	if err := l.prepareSession(ctx, conn); err != nil {
+	if err := prepareSession(ctx, conn); err != nil {
 		_ = conn.Close(ctx)
 		return err
 	}
@@ -103,27 +103,22 @@ func (l *Listener) handlePing(ctx context.Context, conn *pgx.Conn, s *session) e
 	return nil
 }
 
-func (l *Listener) prepareSession(ctx context.Context, conn *pgx.Conn) error {
+// prepareSession changes settings of the PostgreSQL session that LISTENs. It turns off the idle timeout, because the session may be idle
+// for long. It also shortens the TCP timeouts. If the relay's host disappears, PostgreSQL then soon ends the session, whose unread
+// notifications would fill its queue.
+//
+// Call prepareSession only after the first ping has arrived. The ping shows that there is no pooler in transaction mode, which would use the
+// session with the changed settings for other clients, too.
+func prepareSession(ctx context.Context, conn *pgx.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	// The session is the Listener's own even if a pooler in session mode has kept sql.SetSearchPath from changing it.
-	if _, err := conn.Exec(ctx, "select "+sql.SetSessionSearchPath); err != nil {
-		return fmt.Errorf("setting the search_path of the LISTEN connection: %w", err)
-	}
-	return setTimeouts(ctx, conn)
-}
-
-// setTimeouts changes timeouts of the PostgreSQL session that LISTENs. It turns off the idle timeout, because the session may be idle for
-// long. It also shortens the TCP timeouts. If the relay's host disappears, PostgreSQL then soon ends the session, whose unread
-// notifications would fill its queue.
-//
-// Call setTimeouts only after the first ping has arrived. The ping shows that there is no pooler in transaction mode, which would use the
-// session with the changed timeouts for other clients, too.
-func setTimeouts(ctx context.Context, conn *pgx.Conn) error {
-	const settings = `select set_config('idle_session_timeout', '0', false), set_config('tcp_user_timeout', '30000', false),
-		set_config('tcp_keepalives_idle', '15', false), set_config('tcp_keepalives_interval', '5', false), set_config('tcp_keepalives_count', '3', false)`
+	const settings = "select " + sql.SetSessionSearchPath + `,
+		pg_catalog.set_config('idle_session_timeout', '0', false), pg_catalog.set_config('tcp_user_timeout', '30000', false),
+		pg_catalog.set_config('tcp_keepalives_idle', '15', false), pg_catalog.set_config('tcp_keepalives_interval', '5', false),
+		pg_catalog.set_config('tcp_keepalives_count', '3', false)`
 	if _, err := conn.Exec(ctx, settings); err != nil {
-		return fmt.Errorf("setting the timeouts of the LISTEN connection: %w", err)
+		return fmt.Errorf("setting the search_path and the timeouts of the LISTEN connection: %w", err)
 	}
 	return nil
 }

@@ -19,17 +19,12 @@ type Subscription struct {
 	known   int64  // a value of the counter: all commits up to this one have ended, and the outbox was woken afterwards
 }
 
-// NewSubscription returns a Subscription for the outbox in a schema. It receives nothing until Open is called.
-func (l *Listener) NewSubscription(schema string) *Subscription {
-	return &Subscription{
+// Subscribe returns a Subscription for the outbox in a schema, before or during Run. The caller has to poll once afterwards. A schema can
+// have one open Subscription at a time.
+func (l *Listener) Subscribe(schema string) *Subscription {
+	s := &Subscription{
 		listener: l, schema: schema, notified: make(chan struct{}, 1), requested: make(chan struct{}, 1), connectionChanged: make(chan struct{}, 1),
 	}
-}
-
-// Open begins the subscription, before or during Run. The caller has to poll once afterwards. A schema can have one open Subscription at a
-// time.
-func (s *Subscription) Open() {
-	l := s.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.subscriptions[s.schema], l.countersFoundAt = s, time.Time{}
@@ -37,6 +32,7 @@ func (s *Subscription) Open() {
 		chans.Signal(s.connectionChanged)
 	}
 	chans.Signal(l.checkRequested) // for writers that are silent because of a notification that came before this call
+	return s
 }
 
 // Close ends the subscription.

@@ -131,8 +131,7 @@ func (o *outbox) run(ctx context.Context) error {
 	defer unregister()
 	var notifications dispatcher.Listener
 	if e.db.listener != nil {
-		subscription := e.db.listener.NewSubscription(o.schema)
-		subscription.Open()
+		subscription := e.db.listener.Subscribe(o.schema)
 		defer subscription.Close()
 		e.db.startListening()
 		notifications = subscription
