@@ -106,10 +106,10 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 				add("outbox_events", float64(values.Events[status]), string(status))
 			}
 			add("outbox_held_keys", float64(values.KeysHeldByDead))
-			add("outbox_oldest_pause_age_seconds", orZero(values.OldestPauseAgeSeconds))
-			add("outbox_oldest_bulk_age_seconds", orZero(values.OldestBulkAgeSeconds))
-			add("outbox_oldest_pending_age_seconds", orZero(values.OldestPendingAgeSeconds))
-			add("outbox_oldest_transaction_age_seconds", orZero(values.OldestTransactionAgeSeconds))
+			add("outbox_oldest_pause_age_seconds", float64(values.OldestPauseAgeSeconds))
+			add("outbox_oldest_bulk_age_seconds", float64(values.OldestBulkAgeSeconds))
+			add("outbox_oldest_pending_age_seconds", float64(values.OldestPendingAgeSeconds))
+			add("outbox_oldest_transaction_age_seconds", float64(values.OldestTransactionAgeSeconds))
 		}
 	}
 }
@@ -182,11 +182,4 @@ func toFloat(value bool) float64 {
 		return 1
 	}
 	return 0
-}
-
-func orZero(v *float64) float64 {
-	if v == nil {
-		return 0
-	}
-	return *v
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -98,10 +99,7 @@ func (seen *summaryRow) openXIDs() (xids []uint64) {
 
 // args returns the arguments of a claim or a scan that come from the frontier and from v.
 func (f *Frontier) args(v *CommonArgs) namedArgs {
-	xids := make([]uint64, 0, len(f.open))
-	for xid := range f.open {
-		xids = append(xids, xid)
-	}
+	xids := slices.AppendSeq([]uint64{}, maps.Keys(f.open)) // not nil, which would be NULL
 	return namedArgs{
 		"term": v.Term, "valid_for": v.ValidFor, "look_ahead": v.LookAhead, "skipped_ids": column(v.SkippedIDs, pgUUID),
 		"next_new": f.nextNew, "open_xids": xids,

@@ -20,7 +20,7 @@ func TestGauges(t *testing.T) {
 		}
 		return g
 	}
-	if g := gauges(); len(g.Events) != 1 || g.Events[event.Published] != 0 || g.OldestPendingAgeSeconds != nil || g.OldestTransactionAgeSeconds == nil {
+	if g := gauges(); len(g.Events) != 1 || g.Events[event.Published] != 0 || g.OldestPendingAgeSeconds != 0 || g.OldestTransactionAgeSeconds == 0 {
 		t.Errorf("empty: %+v", g) // OldestTransactionAgeSeconds is the transaction of ReadGauges itself
 	}
 	table.insert(1000)
@@ -37,13 +37,13 @@ func TestGauges(t *testing.T) {
 			t.Errorf("%s: %d, want %d", status, g.Events[status], want)
 		}
 	}
-	if g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3600 || *g.OldestPendingAgeSeconds > 7200 {
+	if g.OldestPendingAgeSeconds < 3600 || g.OldestPendingAgeSeconds > 7200 {
 		t.Errorf("oldest pending: %v, want an hour: the one that is ten hours old was not due before", g.OldestPendingAgeSeconds)
 	}
 	// The age of an event that a full queue rejects counts from when it could first be sent.
 	table.exec(`update outbox.events set created_at = created_at - interval '3 hours', waits_for = 'destination' where sequence = 504`)
 	table.exec(`update outbox.events set created_at = created_at - interval '9 hours', available_at = now() + interval '1 hour', due_at = now() + interval '1 hour', waits_for = 'time' where sequence = 505`) // scheduled
-	if g = gauges(); g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3*3600 || *g.OldestPendingAgeSeconds > 4*3600 {
+	if g = gauges(); g.OldestPendingAgeSeconds < 3*3600 || g.OldestPendingAgeSeconds > 4*3600 {
 		t.Errorf("oldest pending: %v, want three hours, as RabbitMQ did not take it", g.OldestPendingAgeSeconds)
 	}
 	const maxCounted = 2000
@@ -60,7 +60,7 @@ func TestGauges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g := gauges(); g.OldestTransactionAgeSeconds == nil || *g.OldestTransactionAgeSeconds < 1 {
+	if g := gauges(); g.OldestTransactionAgeSeconds < 1 {
 		t.Errorf("oldest transaction: %v, want more than a second", g.OldestTransactionAgeSeconds)
 	}
 	if err := tx.Rollback(t.Context()); err != nil {
@@ -81,7 +81,7 @@ func TestGaugesKnowHeldEvents(t *testing.T) {
 	table.exec(holdNewEvents)
 	table.exec("update outbox.events set created_at = now() - interval '1 hour' where ordering_key = '7'")
 	g, err := s.ReadGauges(t.Context())
-	if err != nil || g.KeysHeldByDead != keys || g.Events[event.Pending] != keys+1000 || g.OldestPendingAgeSeconds == nil || *g.OldestPendingAgeSeconds < 3600 {
+	if err != nil || g.KeysHeldByDead != keys || g.Events[event.Pending] != keys+1000 || g.OldestPendingAgeSeconds < 3600 {
 		t.Errorf("%+v, %v; want %d keys, 1000 more events, and an hour", g, err, keys)
 	}
 }
@@ -96,7 +96,7 @@ func TestPausedAndBulkEventsAreNotLate(t *testing.T) {
 	table.exec("update outbox.events set waits_for = 'resume', waits_on = event_type, holds_key = true where event_type = 'paused'")
 	table.exec(holdNewEvents)
 	g, err := s.ReadGauges(t.Context())
-	if err != nil || g.Events[event.Pending] != 4 || g.OldestPendingAgeSeconds != nil || g.OldestBulkAgeSeconds == nil || g.OldestPauseAgeSeconds == nil {
+	if err != nil || g.Events[event.Pending] != 4 || g.OldestPendingAgeSeconds != 0 || g.OldestBulkAgeSeconds == 0 || g.OldestPauseAgeSeconds == 0 {
 		t.Errorf("%+v, %v", g, err)
 	}
 }

@@ -20,7 +20,7 @@ func TestInheritedRowsAreNoEvents(t *testing.T) {
 	table.exec(`insert into outbox.archive (sequence, aggregate_type, aggregate_id, event_type, payload) values (101, 'old', '101', 'old.event', '{}')`)
 	table.exec(`insert into outbox.archive (sequence, aggregate_type, aggregate_id, event_type, payload, created_at, due_at, available_at, last_error)
 		values (102, 'old', '102', 'old.event', '{}', now() - interval '30 days', now() - interval '30 days', now() + interval '1 hour', 'full')`)
-	if gauges, err := s.ReadGauges(t.Context()); err != nil || gauges.OldestPendingAgeSeconds != nil {
+	if gauges, err := s.ReadGauges(t.Context()); err != nil || gauges.OldestPendingAgeSeconds != 0 {
 		t.Errorf("gauges %+v, %v; want no waiting event", gauges, err)
 	}
 	table.insert(100)

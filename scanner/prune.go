@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/sql"
@@ -95,19 +96,16 @@ func (p *pruner) step(ctx context.Context, result *PruneResult) (more bool, err 
 	if len(events) == 0 {
 		return false, nil
 	}
-	ids := make([]uuid.UUID, len(events))
-	for i := range events {
-		ids[i] = events[i].ID
-	}
 	more = len(events) == p.stepSize
 	began := time.Now()
-	err = Bisect(ctx, ids, func(ctx context.Context, ids []uuid.UUID) error {
-		deleted, err := exec(ctx, p.query, p.statements.Prune, namedArgs{"event_ids": column(ids, pgUUID), "retention": p.retention})
+	err = Bisect(ctx, events, func(ctx context.Context, events []prunableEvent) error {
+		ids := column(events, func(e prunableEvent) pgtype.UUID { return pgUUID(e.ID) })
+		deleted, err := exec(ctx, p.query, p.statements.Prune, namedArgs{"event_ids": ids, "retention": p.retention})
 		result.Deleted += deleted
 		return err
-	}, func(id uuid.UUID, err error) {
+	}, func(e prunableEvent, err error) {
 		result.Refused++
-		result.RefusedID, result.RefusalError = id, err
+		result.RefusedID, result.RefusalError = e.ID, err
 	})
 	// Deleting can be slow, because of a trigger or large payloads. Then steps have to become smaller, or each would time out.
 	if time.Since(began) > statementTimeout/4 {
