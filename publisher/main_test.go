@@ -65,9 +65,7 @@ func run(tb testing.TB, o Options) *fixture {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		if err := p.Run(ctx); err != nil {
-			tb.Error(err)
-		}
+		p.Run(ctx)
 	}()
 	b.stop = func() {
 		cancel()

@@ -20,9 +20,9 @@ const (
 	stableSessionAge = 10 * time.Second
 )
 
-// Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection and returns nil. Before you cancel ctx, wait for the
+// Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection. Before you cancel ctx, wait for the
 // outcomes of all events, because confirms that arrive later are lost.
-func (p *Publisher) Run(ctx context.Context) error {
+func (p *Publisher) Run(ctx context.Context) {
 	// The delays differ at random, so that many relays do not reconnect at the same moment.
 	delays := backoff.ExponentialBackOff{InitialInterval: minReconnectDelay, MaxInterval: maxReconnectDelay, Multiplier: 2, RandomizationFactor: 0.1}
 	var outage throttle.Throttle
@@ -47,7 +47,6 @@ func (p *Publisher) Run(ctx context.Context) error {
 		}
 		chans.Sleep(ctx, delays.NextBackOff(), nil)
 	}
-	return nil
 }
 
 // connect opens a session with the first URL for which this and prepare succeed. It begins with the URL that worked last.

@@ -34,9 +34,8 @@ func (d *Database) AfterApply(l *Loader) error {
 		e.InheritsDatabase = e.Database == d.source()
 		d.Outboxes = append(d.Outboxes, e.Entry)
 	}
-	l.allEntries = d.Entries()
 	var configs []relay.Config
-	for i, e := range l.allEntries {
+	for i, e := range d.Entries() {
 		c := relay.NewConfig(l.parseDatabase(i, "database-url", e.Database), "amqp://localhost") // any valid URL
 		c.Name, c.Schema = e.Name, e.Schema
 		configs = append(configs, c)
@@ -51,7 +50,7 @@ func (r *Relay) AfterApply(l *Loader) error {
 	if r.AMQPURLFile != "" && l.originOf("amqp-url") == byDefault {
 		r.AMQPURLs = nil
 	}
-	for i, e := range l.allEntries {
+	for i, e := range l.database.Entries() {
 		c := r.Config
 		c.Name, c.Schema, c.Database = e.Name, e.Schema, l.parseDatabase(i, "database-url", e.Database)
 		if listen := e.ListenSource(r); listen != (Source{}) {

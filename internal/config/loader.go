@@ -35,10 +35,9 @@ type Loader struct {
 	hasProblem map[string]bool      // by the name that messages give a setting
 	problems   []string             // one line for each problem
 
-	entries    []*fileEntry // the list "outboxes" of the config file
-	allEntries []Entry      // the result of Database.Entries, before --outbox has chosen one
-	database   *Database    // the command's settings of PostgreSQL, once they are checked
-	pools      map[Source]*pgxpool.Config
+	entries  []*fileEntry // the list "outboxes" of the config file
+	database *Database    // the command's settings of PostgreSQL, once they are checked
+	pools    map[Source]*pgxpool.Config
 }
 
 // durationHint is the reason for rejecting a duration that can't be parsed.

@@ -21,9 +21,6 @@ type Source struct{ URL, File string }
 
 func (d *Database) source() Source { return Source{d.DatabaseURL, d.DatabaseURLFile} }
 
-// PoolConfig returns the configuration of a connection pool for the database with the outbox.
-func (d *Database) PoolConfig() (*pgxpool.Config, error) { return d.source().PoolConfig() }
-
 // read returns the value. It removes white space around the contents of a file, such as the line break at the end.
 func (s Source) read() (string, error) {
 	if s.File == "" {

@@ -25,7 +25,7 @@ func TestURLFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := s.PoolConfig()
+	c, err := s.source().PoolConfig()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,17 +33,12 @@ func PrepareSessions(c *pgx.ConnConfig) {
 				return err
 			}
 		}
-		return prepareSession(ctx, conn)
+		// The search_path and the encoding depend on the database, so sessionParams can't contain them.
+		if err := sql.SetSearchPath(ctx, conn); err != nil {
+			return err
+		}
+		return disableTextConversion(ctx, conn)
 	}
-}
-
-// prepareSession sets the search_path of a new connection, and its encoding if the database has the encoding SQL_ASCII. Both values depend
-// on the database, so sessionParams can't contain them.
-func prepareSession(ctx context.Context, conn *pgconn.PgConn) error {
-	if err := sql.SetSearchPath(ctx, conn); err != nil {
-		return err
-	}
-	return disableTextConversion(ctx, conn)
 }
 
 // disableTextConversion turns off the conversion of text if the encoding of the database is SQL_ASCII. Such a database may contain text

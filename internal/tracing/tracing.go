@@ -10,6 +10,7 @@
 package tracing
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -87,10 +88,7 @@ func (t *Tracer) RecordAttempt(a event.Attempt) (traceID string) {
 	if !parent.IsValid() || a.Outcome.Verdict == event.Unsent {
 		return ""
 	}
-	exchange, routingKey := a.Exchange, a.RoutingKey
-	if exchange == "" {
-		exchange = "amq.default"
-	}
+	exchange, routingKey := cmp.Or(a.Exchange, "amq.default"), a.RoutingKey
 	_, span := t.tracer.Start(trace.ContextWithRemoteSpanContext(context.Background(), parent), "publish "+exchange,
 		trace.WithSpanKind(trace.SpanKindProducer),
 		trace.WithLinks(trace.Link{SpanContext: parent}),

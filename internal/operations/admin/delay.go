@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"cmp"
+
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
@@ -26,10 +28,7 @@ func (d *Detail) measureDelay() *Delay {
 	before, after := max(d.ClaimedAt.Sub(dueAt), 0), max(d.PublishedAt.Sub(*d.ClaimedAt), 0)
 	delay := &Delay{
 		Seconds: (before + after).Seconds(), BeforeClaim: before.Seconds(), AfterClaim: after.Seconds(),
-		Wake: *d.Wake, FoundBy: wakeTexts[*d.Wake],
-	}
-	if delay.FoundBy == "" {
-		delay.FoundBy = *d.Wake
+		Wake: *d.Wake, FoundBy: cmp.Or(wakeTexts[*d.Wake], *d.Wake),
 	}
 	if before >= event.LateThreshold {
 		delay.Cause = d.explainLateClaim()

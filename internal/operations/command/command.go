@@ -4,6 +4,7 @@
 package command
 
 import (
+	"cmp"
 	"io"
 	"log/slog"
 	"os"
@@ -81,9 +82,7 @@ func singleConnConfig(poolConfig *pgxpool.Config, err error) (*pgx.ConnConfig, e
 		return nil, err
 	}
 	c := poolConfig.ConnConfig
-	if c.ConnectTimeout == 0 {
-		c.ConnectTimeout = connection.Timeout
-	}
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connection.Timeout)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	return c, nil
 }

@@ -26,7 +26,7 @@ type RunCommand struct {
 func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	log := env.Log
 	instance := connection.InstanceName(false)
-	trace, closeTracer, err := c.newTracer(ctx, instance, componentLogger(log, "tracing"))
+	trace, closeTracer, err := c.newTracer(ctx, instance, log.With("component", "tracing"))
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		if err != nil {
 			return fmt.Errorf("listening on --http-addr (OUTBOX_HTTP_ADDR) %s (does another relay use it?): %w", c.HTTPAddr, err)
 		}
-		httpLog := componentLogger(log, "http")
+		httpLog := log.With("component", "http")
 		mon := &monitor{registry: registry, relay: r, settings: &c.Relay}
 		handler, closePool, err := c.newOperatorHandler(ctx, instance, mon, httpLog)
 		if err != nil {
@@ -71,9 +71,6 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	goroutines.Go(func() { reloader.run(serveCtx, env.Hangups) })
 	return r.Run(ctx)
 }
-
-// componentLogger returns a logger that adds the name of a component to each line.
-func componentLogger(log *slog.Logger, name string) *slog.Logger { return log.With("component", name) }
 
 // notifySystemd sends a state to systemd, if systemd has started this process with Type=notify.
 func notifySystemd(log *slog.Logger, state string) {
