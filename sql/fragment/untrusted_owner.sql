@@ -6,4 +6,3 @@
                      union select relowner from pg_class
                      where relnamespace = n.oid and relname in ('schema_version', 'events', 'events_sequence_seq', 'pauses', 'owner', 'relays', 'source')) o (owner)
  where n.nspname = {{.}} and not pg_has_role(owner, current_user, 'member') and not {{template "is_administrator.sql" "owner"}})
-{{- "" -}}
