@@ -78,6 +78,9 @@ type httpError struct {
 
 func (e *httpError) Error() string { return e.text }
 
+// NewError returns an error with an HTTP status code.
+func NewError(code int, text string) error { return &httpError{code, text} }
+
 func badRequest(text string) error { return &httpError{http.StatusBadRequest, text} }
 
 // endpoint handles a request, and returns the response, which is then converted to JSON.
@@ -113,18 +116,22 @@ func serveJSON(w http.ResponseWriter, r *http.Request, f endpoint) {
 	writeJSON(w, http.StatusOK, value)
 }
 
-// writeError sends err as JSON. If err has none of the types below, it comes from the database, and the status code is 503 (Service
-// Unavailable).
-func writeError(w http.ResponseWriter, err error) {
-	code := http.StatusServiceUnavailable
+// StatusCode returns the HTTP status code for err. If err has none of the types below, it comes from the database, and the status code is
+// 503 (Service Unavailable).
+func StatusCode(err error) int {
 	if httpErr, ok := errors.AsType[*httpError](err); ok {
-		code = httpErr.code
+		return httpErr.code
 	} else if _, ok := errors.AsType[*admin.NotFoundError](err); ok {
-		code = http.StatusNotFound
+		return http.StatusNotFound
 	} else if _, ok := errors.AsType[*admin.ParamError](err); ok {
-		code = http.StatusBadRequest
+		return http.StatusBadRequest
 	}
-	writeJSON(w, code, map[string]string{"error": err.Error()})
+	return http.StatusServiceUnavailable
+}
+
+// writeError sends err as JSON.
+func writeError(w http.ResponseWriter, err error) {
+	writeJSON(w, StatusCode(err), map[string]string{"error": err.Error()})
 }
 
 func writeJSON(w http.ResponseWriter, code int, value any) {

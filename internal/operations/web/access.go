@@ -32,20 +32,20 @@ func (s *server) protect(next http.Handler) http.Handler {
 		h.Set("Referrer-Policy", "same-origin") // with no-referrer, browsers would send forms with "Origin: null", as if from another site
 		h.Set("Cache-Control", "no-store")
 		if !s.hasTokens() && s.opts.Loopback && !api.IsLoopback(r.Host) {
-			s.renderError(w, r, &pageError{http.StatusMisdirectedRequest, "Without a token this page answers only if the address names this " +
-				"machine, such as localhost. To open it from elsewhere, start the relay with --api-token."})
+			s.renderError(w, r, api.NewError(http.StatusMisdirectedRequest, "Without a token this page answers only if the address names this "+
+				"machine, such as localhost. To open it from elsewhere, start the relay with --api-token."))
 			return
 		}
 		if err := crossOrigin.Check(r); err != nil {
-			s.renderError(w, r, &pageError{http.StatusForbidden, "Another site has sent this request, so nothing was changed. If you use a proxy, " +
-				"it must pass on the Host header."})
+			s.renderError(w, r, api.NewError(http.StatusForbidden, "Another site has sent this request, so nothing was changed. If you use a proxy, "+
+				"it must pass on the Host header."))
 			return
 		}
 		// Request.URL.Query omits parameters that it can't parse. Without them, a filter would match more events than the user meant.
 		if query, err := url.ParseQuery(r.URL.RawQuery); err != nil || !isValidText(query) {
 			r.URL.RawQuery = ""
-			s.renderError(w, r, &pageError{http.StatusBadRequest, "This URL is incomplete or damaged: in its parameters, % must be written as " +
-				"%25, and ; as %3B."})
+			s.renderError(w, r, api.NewError(http.StatusBadRequest, "This URL is incomplete or damaged: in its parameters, % must be written as "+
+				"%25, and ; as %3B."))
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, maxBodySize)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 )
 
 // step is an entry in the timeline that the view shows.
@@ -24,7 +25,7 @@ type step struct {
 func (s *server) event(r *http.Request) (any, error) {
 	id, err := uuid.Parse(r.PathValue("id"))
 	if err != nil {
-		return nil, &pageError{http.StatusBadRequest, "An event's id is a UUID, such as 0191e9a0-0000-7000-8000-000000000001."}
+		return nil, api.NewError(http.StatusBadRequest, "An event's id is a UUID, such as 0191e9a0-0000-7000-8000-000000000001.")
 	}
 	return s.outbox.Show(r.Context(), id, admin.MaxServedPayload)
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 )
 
 const (
@@ -38,7 +39,7 @@ func (s *server) audit(r *http.Request) (any, error) {
 	if text := r.URL.Query().Get("before"); text != "" {
 		var err error
 		if before, err = strconv.ParseInt(text, 10, 64); err != nil || before < 1 {
-			return nil, &pageError{http.StatusBadRequest, "The parameter before must be the number of an entry."}
+			return nil, api.NewError(http.StatusBadRequest, "The parameter before must be the number of an entry.")
 		}
 	}
 	entries, err := s.outbox.Audit(r.Context(), before, auditEntriesPerPage+1)

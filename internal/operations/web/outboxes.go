@@ -5,6 +5,7 @@ import (
 	"net/url"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
@@ -42,11 +43,11 @@ func (s *server) outboxes(r *http.Request) (any, error) {
 func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 	o, ok := s.opts.Outboxes.Find(r.PathValue("outbox"))
 	if !ok {
-		s.renderError(w, r, &pageError{http.StatusNotFound, "This relay has no such outbox."})
+		s.renderError(w, r, api.NewError(http.StatusNotFound, "This relay has no such outbox."))
 		return
 	}
 	if o.DB == nil {
-		s.renderError(w, r, &pageError{http.StatusServiceUnavailable, "The outbox is not served: " + o.DatabaseProblem})
+		s.renderError(w, r, api.NewError(http.StatusServiceUnavailable, "The outbox is not served: "+o.DatabaseProblem))
 		return
 	}
 	outbox := admin.New(o.DB, o.Schema)

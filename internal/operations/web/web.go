@@ -78,10 +78,7 @@ func parseTemplates(names ...string) map[string]*template.Template {
 func New(opts Options) http.Handler {
 	s := &server{opts: opts, overviewReads: new(singleflight.Group)}
 	mux := http.NewServeMux()
-	redirectToPage := func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Location", "ui/")
-		w.WriteHeader(http.StatusSeeOther)
-	}
+	redirectToPage := func(w http.ResponseWriter, r *http.Request) { redirect(w, r, "") }
 	mux.HandleFunc("GET /{$}", redirectToPage)
 	mux.HandleFunc("GET /ui", redirectToPage)
 	mux.HandleFunc("GET /ui/sign-in", s.showSignIn)
@@ -118,16 +115,8 @@ func (s *server) handleViews(mux *http.ServeMux, prefix string) {
 }
 
 func (s *server) renderNotFound(w http.ResponseWriter, r *http.Request) {
-	s.renderError(w, r, &pageError{http.StatusNotFound, "There is no such page."})
+	s.renderError(w, r, api.NewError(http.StatusNotFound, "There is no such page."))
 }
-
-// pageError is an error with its HTTP status code.
-type pageError struct {
-	code int
-	text string
-}
-
-func (e *pageError) Error() string { return e.text }
 
 // viewHandler returns the handler of a view. load returns the data for the view's template.
 func (s *server) viewHandler(name string, load func(r *http.Request) (any, error)) http.Handler {
@@ -148,16 +137,16 @@ func (s *server) viewHandler(name string, load func(r *http.Request) (any, error
 func (s *server) formHandler(minRole Role, handle http.HandlerFunc) http.Handler {
 	return s.requireRole(minRole, func(w http.ResponseWriter, r *http.Request) {
 		if err := r.ParseForm(); err != nil {
-			s.renderError(w, r, &pageError{http.StatusBadRequest, "The form can't be read: " + err.Error()})
+			s.renderError(w, r, api.NewError(http.StatusBadRequest, "The form can't be read: "+err.Error()))
 			return
 		}
 		if !isValidText(r.PostForm) {
-			s.renderError(w, r, &pageError{http.StatusBadRequest, "Nothing was changed: the form contains characters that are not UTF-8."})
+			s.renderError(w, r, api.NewError(http.StatusBadRequest, "Nothing was changed: the form contains characters that are not UTF-8."))
 			return
 		}
 		if !api.TokensEqual(r.PostForm.Get("csrf"), s.readSession(r).csrfToken) {
-			s.renderError(w, r, &pageError{http.StatusForbidden, "Nothing was changed, because this form belongs to an earlier sign-in. Go back, " +
-				"reload the page, and try again."})
+			s.renderError(w, r, api.NewError(http.StatusForbidden, "Nothing was changed, because this form belongs to an earlier sign-in. Go back, "+
+				"reload the page, and try again."))
 			return
 		}
 		handle(w, r)
@@ -175,8 +164,8 @@ func (s *server) requireRole(minRole Role, handle http.HandlerFunc) http.Handler
 			}
 			redirect(w, r, "sign-in"+target)
 		case minRole == operator && role != operator:
-			s.renderError(w, r, &pageError{http.StatusForbidden, "Nothing was changed: you may look, but only operators may pause, redeliver or discard " +
-				"events. Operators sign in with the relay's --api-token (OUTBOX_API_TOKEN)."})
+			s.renderError(w, r, api.NewError(http.StatusForbidden, "Nothing was changed: you may look, but only operators may pause, redeliver or discard "+
+				"events. Operators sign in with the relay's --api-token (OUTBOX_API_TOKEN)."))
 		default:
 			handle(w, r)
 		}
@@ -223,22 +212,11 @@ func (s *server) newLayoutData(r *http.Request, view string, data any) *layoutDa
 	return page
 }
 
-// renderError sends a page that describes err. If err has none of the types below, it comes from the database, and the status code is 503
-// (Service Unavailable).
+// renderError sends a page that describes err.
 func (s *server) renderError(w http.ResponseWriter, r *http.Request, err error) {
-	code, text := http.StatusServiceUnavailable, err.Error()
-	var pageErr *pageError
-	var notFoundErr *admin.NotFoundError
-	var paramErr *admin.ParamError
-	switch {
-	case errors.As(err, &pageErr):
-		code = pageErr.code
-	case errors.As(err, &notFoundErr):
-		code = http.StatusNotFound
-	case errors.As(err, &paramErr):
-		code = http.StatusBadRequest
-	case errors.Is(err, context.DeadlineExceeded):
+	text := err.Error()
+	if errors.Is(err, context.DeadlineExceeded) {
 		text = timeoutMessage + " If you search, choose statuses other than PUBLISHED, or a shorter time."
 	}
-	s.render(w, r, code, "error", text)
+	s.render(w, r, api.StatusCode(err), "error", text)
 }
