@@ -168,7 +168,7 @@ func (k *checker) checkBroker(c *Config) {
 	k.require(!slices.Contains(c.DelayedExchanges, ""), "delayed-exchanges", c.DelayedExchanges, "must not contain an empty name")
 	k.require(slices.Contains([]string{"retry", "dead", "accept"}, c.Unroutable), "unroutable", c.Unroutable, "must be retry, dead or accept")
 	if len(k.problems) == 0 { // then only the files for TLS can be wrong
-		_, err := publisher.New(c.publisherOptions())
+		_, err := publisher.New(c.PublisherOptions())
 		k.requireNoError(err, "amqp-url", strings.Join(urls, ","))
 	}
 }
@@ -195,7 +195,8 @@ func (k *checker) checkDispatcher(c *Config) {
 	k.require(c.BackoffMax >= c.BackoffBase, "backoff-max", c.BackoffMax, "must not be shorter than --backoff-base, which is %s", c.BackoffBase)
 }
 
-func (c *Config) publisherOptions() publisher.Options {
+// PublisherOptions returns the settings for RabbitMQ, without Instance and Logger.
+func (c *Config) PublisherOptions() publisher.Options {
 	return publisher.Options{
 		URLs: c.ReadAMQPURLs, CAFile: c.AMQPCAFile, CertFile: c.AMQPCertFile, KeyFile: c.AMQPKeyFile, ConfirmTimeout: c.ConfirmTimeout,
 		Exchange: c.Exchange, ExchangeType: c.ExchangeType, RoutingKey: c.RoutingKey, DelayedExchanges: slices.Clone(c.DelayedExchanges),

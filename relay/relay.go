@@ -93,7 +93,7 @@ func New(options Options, configs ...Config) (*Relay, error) {
 	r.isSingle = configs[0].Name == "" && !sql.IsPattern(configs[0].Schema)
 	for i := range configs {
 		e := &entry{Config: configs[i], index: i}
-		o := e.publisherOptions()
+		o := e.PublisherOptions()
 		o.Instance = strings.TrimSpace("outbox-relay " + options.Instance + " " + e.Name)
 		o.Logger = r.logger("outbox", OutboxName(e.Name, e.Schema, e.Schema)).With("component", "publisher")
 		if e.publisher, err = publisher.New(o); err != nil {

@@ -7,7 +7,6 @@ package scanner
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
@@ -53,11 +52,7 @@ func New(db *Database, opts Options) *Scanner {
 
 // SaveReport saves the report in the database. It replaces the last report of this relay.
 func (s *Scanner) SaveReport(ctx context.Context, report event.Report) error {
-	text, err := json.Marshal(report)
-	if err == nil {
-		_, err = exec(ctx, s.query, s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": text})
-	}
-	if err != nil {
+	if _, err := exec(ctx, s.query, s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": report}); err != nil {
 		return fmt.Errorf("writing a report: %w", err)
 	}
 	return nil

@@ -3,7 +3,7 @@
 -- It does not call the function enqueue, because an overload in the schema would win against its polymorphic parameter. It has no RETURNING,
 -- because producers may not read events.
 with new as materialized (
-  select coalesce(@id::uuid, {{.schema}}.uuid_v7()) as id
+  select coalesce(nullif(@id::text, '')::uuid, {{.schema}}.uuid_v7()) as id
 ), inserted as (
   insert into {{.schema}}.events
     (id, aggregate_type, aggregate_id, event_type, payload, payload_bytes, headers, properties, routing_key, exchange, content_type,

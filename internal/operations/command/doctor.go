@@ -16,7 +16,6 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
-	"github.com/outbox-relay/outbox-relay/publisher"
 )
 
 // maxBrokerChecks is the number of brokers, vhosts or exchanges that are checked at a time.
@@ -110,11 +109,9 @@ func (c *DoctorCommand) examineBrokers(ctx context.Context) []setup.Finding {
 		d := destination{e.AMQP, b.Exchange}
 		if examine[d] == nil {
 			examine[d] = sync.OnceValue(func() []setup.Finding {
-				return doctor.ExamineBroker(ctx, publisher.Options{
-					URLs: b.ReadAMQPURLs, CAFile: b.AMQPCAFile, CertFile: b.AMQPCertFile, KeyFile: b.AMQPKeyFile,
-					Exchange: b.Exchange, ExchangeType: b.ExchangeType, RoutingKey: b.RoutingKey, ConfirmTimeout: c.ConfirmTimeout,
-					Instance: "outbox-relay doctor " + connection.InstanceName(false), Logger: slog.New(slog.DiscardHandler),
-				})
+				opts := b.PublisherOptions()
+				opts.Instance, opts.Logger = "outbox-relay doctor "+connection.InstanceName(false), slog.New(slog.DiscardHandler)
+				return doctor.ExamineBroker(ctx, opts)
 			})
 		}
 		shared, name := examine[d], orEmpty(c.Outbox)

@@ -115,20 +115,17 @@ func (c *EnqueueCommand) enqueue(ctx context.Context, conn *pgx.Conn, o *outbox)
 	if _, err := o.open(ctx, conn); err != nil {
 		return "", err
 	}
-	var payload, payloadBytes, eventID any // nil becomes NULL in SQL
+	var payload, payloadBytes any // nil becomes NULL in SQL
 	if c.PayloadBytes {
 		payloadBytes = []byte(*c.Payload)
 	} else {
 		payload = *c.Payload
 	}
-	if c.ID != "" {
-		eventID = c.ID
-	}
 	statements := sql.ForOperators(o.schema)
 	id, err = sql.QueryOne(ctx, conn, statements.Enqueue, pgx.StrictNamedArgs{
 		"aggregate_type": c.AggregateType, "aggregate_id": c.AggregateID, "event_type": c.EventType,
 		"payload": payload, "payload_bytes": payloadBytes, "headers": encodeObject(c.Header), "properties": encodeObject(c.Property),
-		"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": eventID,
+		"mandatory": c.Mandatory, "routing_key": c.RoutingKey, "exchange": c.Exchange, "id": c.ID,
 		"content_type": c.ContentType, "ordering_key": c.OrderingKey, "delay": c.Delay.Seconds(), "bulk": c.Bulk,
 	}, pgx.RowTo[string])
 	if err != nil {

@@ -2,9 +2,6 @@ package command
 
 import (
 	"context"
-	"errors"
-	"log/slog"
-	"os"
 	"reflect"
 	"strings"
 
@@ -18,16 +15,15 @@ type reloader struct {
 	current config.Settings // the settings that the relay uses now
 	env     *Env
 	relay   *relay.Relay
-	log     *slog.Logger
 }
 
 // run reloads the settings at each signal, until ctx is done.
-func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
+func (r *reloader) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-hangups:
+		case <-r.env.Hangups:
 			r.reload()
 		}
 	}
@@ -37,17 +33,13 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 func (r *reloader) reload() {
 	newSettings, err := r.env.ReloadSettings()
 	if err != nil {
-		var settingsErr *config.Error
-		if errors.As(err, &settingsErr) {
-			err = errors.New(strings.Join(settingsErr.Problems, "; "))
-		}
-		r.log.Error("settings not changed, because the new settings are wrong", "error", err)
+		r.env.Log.Error("settings not changed, because the new settings are wrong", "error", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return
 	}
 	changed := false
 	if newSettings.ScanInterval != r.current.ScanInterval {
 		changed = true
-		r.log.Info("scan interval changed", "scan_interval", newSettings.ScanInterval, "was", r.current.ScanInterval)
+		r.env.Log.Info("scan interval changed", "scan_interval", newSettings.ScanInterval, "was", r.current.ScanInterval)
 		for _, e := range r.current.Entries() {
 			if e.ScanInterval == 0 { // it has none of its own
 				r.relay.SetScanInterval(e.Name, newSettings.ScanInterval)
@@ -57,16 +49,16 @@ func (r *reloader) reload() {
 	}
 	if newSettings.LogLevel != r.current.LogLevel {
 		changed = true
-		r.log.Info("log level changed", "log_level", newSettings.LogLevel, "was", r.current.LogLevel)
+		r.env.Log.Info("log level changed", "log_level", newSettings.LogLevel, "was", r.current.LogLevel)
 		r.env.LogLevels.Set(newSettings.LogLevel)
 		r.current.LogLevel = newSettings.LogLevel
 	}
 	if names := differingSettings(&r.current, newSettings); len(names) > 0 {
 		changed = true
-		r.log.Warn("changed settings need a restart: only scan-interval and log-level change while the relay runs", "settings", names)
+		r.env.Log.Warn("changed settings need a restart: only scan-interval and log-level change while the relay runs", "settings", names)
 	}
 	if !changed {
-		r.log.Info("settings read again: nothing has changed", "config", r.current.File.Config)
+		r.env.Log.Info("settings read again: nothing has changed", "config", r.current.File.Config)
 	}
 }
 

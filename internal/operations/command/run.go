@@ -67,8 +67,8 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 
 	log.Info("starting", "version", ThisBuild().Version, "instance", instance, "schema", c.Schema, "exchange", c.Exchange,
 		"wake", c.Wake, "scan_interval", c.ScanInterval, "http", c.HTTPAddr)
-	reloader := &reloader{current: c.Settings, env: env, relay: r, log: log}
-	goroutines.Go(func() { reloader.run(serveCtx, env.Hangups) })
+	reloader := &reloader{current: c.Settings, env: env, relay: r}
+	goroutines.Go(func() { reloader.run(serveCtx) })
 	return r.Run(ctx)
 }
 
