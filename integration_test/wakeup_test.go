@@ -163,7 +163,7 @@ func TestEventsWaitNoLongerThanForTheListenersReconnect(t *testing.T) {
 
 // isListener is the condition for sessions in pg_stat_activity that listen. It recognizes them by their last statement.
 const isListener = `datname = current_database() and application_name like 'outbox-relay %'
-	and query ~ '^(listen |select set_config..idle_session_timeout)'`
+	and query ~ '^listen |tcp_keepalives_idle'`
 
 // terminateListener ends the sessions that listen, and returns how many.
 func (o *outbox) terminateListener() int {
