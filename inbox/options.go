@@ -131,7 +131,7 @@ func DefaultOptions() Options {
 // redeliver them.
 const minRetention = 72 * time.Hour
 
-// amqpURL returns the current URL of a RabbitMQ node. Numbers beyond the last node begin with the first again.
+// amqpURL returns the current URL of a RabbitMQ node. It takes the index modulo the number of nodes.
 func (o *Options) amqpURL(node int) (string, error) {
 	if o.ReadAMQPURLs == nil {
 		return o.AMQPURLs[node%len(o.AMQPURLs)], nil

@@ -91,7 +91,8 @@ type State struct {
 func (s State) ready() bool { return s.Connected && !s.Blocked }
 
 // Await sends the events of one call of Publish that need a spare channel, waits for all outcomes, and returns them in the order of the
-// events. If ctx is done first, events without a confirm have the outcome Unknown. ctx should outlast that of Publish. Call an Await once.
+// events. If ctx is done first, events without a confirm have the outcome Unknown. Call it exactly once, with a context that ends later
+// than the one given to Publish.
 type Await = func(ctx context.Context) []event.Outcome
 
 // New returns a Publisher that is not connected yet. It returns an error if a URL, a file for TLS or the routing key template is wrong.

@@ -33,7 +33,7 @@ type proxyConn struct {
 	client  net.Conn
 	server  net.Conn  // nil until the proxy has connected to the server
 	listens bool      // whether the client has sent LISTEN to PostgreSQL
-	stalled Direction // in which nothing is forwarded now
+	stalled Direction // the directions in which the proxy holds data back
 	closed  bool
 }
 
