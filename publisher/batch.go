@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,7 +11,8 @@ import (
 )
 
 const (
-	spareChannels = 5
+	// spareChannels is the number of spare channels. Suspects (history.isSuspect) have one more, so that they can't take all.
+	spareChannels = 4
 	// spareTimeout is how long a batch waits for spare channels. So a crowd of events for missing exchanges does not keep the others waiting.
 	spareTimeout = 500 * time.Millisecond
 	// spareRetryDelay is the RetryAfter of an event that has found no spare channel.
@@ -92,23 +94,29 @@ func (s *session) sendOnSpares(ctx context.Context, batch []message) {
 		m.needsSpare = false
 		alone := *m // a copy, because the spare channel goes on if Await ends early
 		alone.Event, alone.onSpare = new(*m.Event), make(chan event.Outcome, 1)
+		spares := s.spares
+		if s.history.isSuspect(m.Event) {
+			spares = s.spareForSuspects
+		}
 		select {
-		case s.spares <- &alone:
+		case spares <- &alone:
 			m.onSpare = alone.onSpare
+		case <-s.ctx.Done():
+			m.handBack("not sent: "+errorText(context.Cause(s.ctx)), 0)
 		case <-ctx.Done():
 			m.handBack("it needs a channel of its own, and none is free", spareRetryDelay)
 		}
 	}
 }
 
-// runSpareChannel sends one message at a time until the session is lost. It opens its channel when it needs one.
-func (s *session) runSpareChannel() {
+// runSpareChannel sends one of the messages at a time until the session is lost. It opens its channel when it needs one.
+func (s *session) runSpareChannel(messages <-chan *message) {
 	var ch *channel
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
-		case m := <-s.spares:
+		case m := <-messages:
 			var err error
 			if ch == nil || ch.IsClosed() {
 				ch, err = s.openChannel(1)
@@ -125,11 +133,7 @@ func (s *session) runSpareChannel() {
 
 // sendAlone sends m on a spare channel, and sets its outcome.
 func (s *session) sendAlone(m *message, ch *channel) {
-	isSuspect := s.history.isSuspect(m.ID)
-	if isSuspect {
-		s.suspectLock.Lock()
-		defer s.suspectLock.Unlock()
-	}
+	wasInFlightAtClose := s.history.wasInFlightAtClose(m.ID)
 	d := s.send(m, ch)
 	if d == nil {
 		return
@@ -137,6 +141,8 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	switch cause, vhost := s.awaitConfirm(context.Background(), m, d), s.endpoint.uri.Vhost; {
 	case cause == nil:
 		s.history.recordConfirm(m.Event, m.dest.exchange)
+	case errors.Is(cause, errConfirmTimeout):
+		s.history.recordSilentType(m.Type)
 	case isLoginRefused(cause, m.dest):
 		s.abort(explain(cause, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired"))
 	case isExchangeDenied(cause) && m.dest.exchange == s.opts.Exchange: // the settings are the cause, and not the event
@@ -144,7 +150,7 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	case isExchangeDenied(cause):
 		m.outcome = deniedOutcome(m, vhost, cause)
 		s.history.recordDenial(m.dest.exchange, m.outcome)
-	case isOnlyChannelClosed(cause), isCausedByEvent(cause) && isSuspect:
+	case isOnlyChannelClosed(cause), isCausedByEvent(cause) && wasInFlightAtClose:
 		m.outcome = deniedOutcome(m, vhost, cause)
 		s.history.recordRiskyType(m.Type)
 	}

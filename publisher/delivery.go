@@ -107,7 +107,7 @@ func (s *session) awaitConfirm(ctx context.Context, m *message, d *delivery) (ca
 	case isOnlyChannelClosed(cause):
 		s.forget(d)
 	case isCausedByEvent(cause):
-		s.history.recordSuspect(m.ID)
+		s.history.recordInFlightAtClose(m.ID)
 	case errors.Is(cause, errConfirmTimeout):
 		s.history.recordRiskyType(m.Type)
 		m.outcome.TimedOut = time.Since(d.sentAt) >= s.opts.ConfirmTimeout

@@ -18,12 +18,13 @@ const (
 
 // history remembers how RabbitMQ has answered, in order to choose the channel for an event. Any goroutine may call its methods.
 type history struct {
-	mu         sync.Mutex
-	configured string             // the configured exchange, which counts as working because connecting checks it
-	working    map[string]bool    // exchanges that have confirmed an event
-	denied     map[string]*denial // exchanges that are missing or forbidden
-	riskyTypes map[string]bool    // event types that may have closed or blocked a channel, and have had no confirm since
-	suspects   map[uuid.UUID]bool // events that may have closed the connection, and have had no confirm since
+	mu          sync.Mutex
+	configured  string             // the configured exchange, which counts as working because connecting checks it
+	working     map[string]bool    // exchanges that have confirmed an event
+	denied      map[string]*denial // exchanges that are missing or forbidden
+	riskyTypes  map[string]bool    // event types that may have closed or blocked a channel, and have had no confirm since
+	silentTypes map[string]bool    // those of riskyTypes that had no confirm on a spare channel either
+	atClose     map[uuid.UUID]bool // events that were in flight when an event closed the connection, and have had no confirm since
 }
 
 // denial is the outcome of the events for an exchange that RabbitMQ has denied.
@@ -39,20 +40,28 @@ func (h *history) assess(e *event.Event, exchange string) (isRisky bool, denied 
 	if d := h.denied[exchange]; d != nil && time.Now().Before(d.until) {
 		return true, &d.outcome
 	}
-	return exchange != h.configured && !h.working[exchange] || h.riskyTypes[e.Type] || h.suspects[e.ID], nil
+	return exchange != h.configured && !h.working[exchange] || h.riskyTypes[e.Type] || h.atClose[e.ID], nil
 }
 
-func (h *history) isSuspect(id uuid.UUID) bool {
+// isSuspect reports whether an event may close the connection, or will probably block its channel until the confirm timeout.
+func (h *history) isSuspect(e *event.Event) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.suspects[id]
+	return h.atClose[e.ID] || h.silentTypes[e.Type]
+}
+
+func (h *history) wasInFlightAtClose(id uuid.UUID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.atClose[id]
 }
 
 // recordConfirm records that RabbitMQ has answered an event with an ack or a nack.
 func (h *history) recordConfirm(e *event.Event, exchange string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.suspects, e.ID)
+	delete(h.atClose, e.ID)
+	delete(h.silentTypes, e.Type)
 	delete(h.riskyTypes, e.Type)
 	delete(h.denied, exchange)
 	put(&h.working, exchange, true)
@@ -77,10 +86,16 @@ func (h *history) recordRiskyType(eventType string) {
 	put(&h.riskyTypes, eventType, true)
 }
 
-func (h *history) recordSuspect(id uuid.UUID) {
+func (h *history) recordSilentType(eventType string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	put(&h.suspects, id, true)
+	put(&h.silentTypes, eventType, true)
+}
+
+func (h *history) recordInFlightAtClose(id uuid.UUID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	put(&h.atClose, id, true)
 }
 
 // put sets a key of a map. If the map is nil or full, it begins a new one.

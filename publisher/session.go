@@ -36,9 +36,8 @@ type session struct {
 	blockings chan amqp.Blocking // says when RabbitMQ begins and stops to block publishers
 	blocked   atomic.Bool        // whether it does so now
 
-	nacked      chan struct{} // receives a value when RabbitMQ has rejected a message
-	spares      chan *message // hands a message to the goroutine of a free spare channel
-	suspectLock sync.Mutex    // held while an event is in flight that may close the connection
+	nacked                   chan struct{} // receives a value when RabbitMQ has rejected a message
+	spares, spareForSuspects chan *message // hand a message to the goroutine of a free spare channel
 
 	mu           sync.Mutex
 	main, former *channel // former is the main channel that was replaced last, or nil
@@ -52,7 +51,7 @@ func (p *Publisher) dial(ctx context.Context, ep endpoint, prepare func(*session
 	defer cancel()
 	s := &session{
 		opts: &p.opts, history: &p.history, endpoint: ep,
-		nacked: make(chan struct{}, 1), spares: make(chan *message), inFlight: map[deliveryKey]*delivery{},
+		nacked: make(chan struct{}, 1), spares: make(chan *message), spareForSuspects: make(chan *message), inFlight: map[deliveryKey]*delivery{},
 	}
 	s.ctx, s.abort = context.WithCancelCause(context.WithoutCancel(ctx))
 	keepOpen := context.AfterFunc(ctx, func() { s.abort(context.Cause(ctx)) }) // because the AMQP client takes no context
@@ -91,8 +90,9 @@ func (s *session) open(prepare func(*session) error) (err error) {
 	}
 	s.goroutines.Go(func() { s.abort(s.keepMainChannel()) })
 	for range spareChannels {
-		s.goroutines.Go(s.runSpareChannel)
+		s.goroutines.Go(func() { s.runSpareChannel(s.spares) })
 	}
+	s.goroutines.Go(func() { s.runSpareChannel(s.spareForSuspects) })
 	return nil
 }
 

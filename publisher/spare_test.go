@@ -179,9 +179,10 @@ func TestHistoryIsLimited(t *testing.T) {
 		h.recordConfirm(&e, fmt.Sprint("working-", i))
 		h.recordDenial(fmt.Sprint("denied-", i), event.Outcome{})
 		h.recordRiskyType(fmt.Sprint("type-", i))
-		h.recordSuspect(e.ID)
+		h.recordSilentType(fmt.Sprint("type-", i))
+		h.recordInFlightAtClose(e.ID)
 	}
-	if n := max(len(h.working), len(h.denied), len(h.riskyTypes), len(h.suspects)); n > maxHistory {
+	if n := max(len(h.working), len(h.denied), len(h.riskyTypes), len(h.silentTypes), len(h.atClose)); n > maxHistory {
 		t.Error(n)
 	}
 }

@@ -99,3 +99,31 @@ func TestNoSpareChannel(t *testing.T) {
 	wake()
 	b.want((<-first)[:spareChannels], fmt.Sprint(spareChannels, " acked"))
 }
+
+// A stuck queue may get more event types than there are spare channels. They must not keep a healthy type from proving itself on one.
+func TestManyTypesForAStuckQueue(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	o := options(url + slowHeartbeat)
+	o.ConfirmTimeout = 3 * spareTimeout
+	b := start(t, o)
+	b.stuckQueue(t, url)
+	const stuckTypes = spareChannels + 2
+	for i := range stuckTypes { // as after a timeout on the main channel
+		b.history.recordRiskyType(fmt.Sprint("stuck.", i))
+	}
+	stacktest.Eventually(t, "a healthy type finds a spare channel", func() bool {
+		s := b.currentSession()
+		if s == nil {
+			return false
+		}
+		var trials sync.WaitGroup
+		defer trials.Wait()
+		for i := range stuckTypes {
+			trials.Go(func() { b.publish(newEvents(fmt.Sprint("stuck.", i), 1)...) })
+		}
+		<-time.After(spareTimeout) // until each has a channel, or was handed back
+		b.history.recordRiskyType("fine")
+		return b.publish(newEvents("fine", 1)...)[0].Verdict == event.Acked && s.ctx.Err() == nil
+	})
+}
