@@ -61,7 +61,7 @@ func (t *term) recordAttempts(reason Reason, flights []*flight) {
 	}
 	m.EventsClaimed.WithLabelValues(string(reason)).Add(float64(len(flights)))
 	m.Published.Add(float64(len(lags)))
-	t.stats.AddPublished(string(reason), reason == ReasonNotify, lags)
+	t.stats.AddPublished(string(reason), lags)
 	if late != nil {
 		t.logLate(len(late), slices.MaxFunc(late, func(a, b *flight) int { return cmp.Compare(a.delay(), b.delay()) }))
 	}

@@ -13,7 +13,7 @@ import (
 const reportInterval, idleReportInterval = time.Minute, time.Hour
 
 // saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
-// start, because people look then.
+// start, because people look then, and at once if the scan interval changes, or if notifications are missed or arrive again.
 func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
 	var saved event.Report
@@ -23,7 +23,8 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		report := d.Report()
 		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
 		isSame := report.Events == saved.Events && report.ListenerConnected == saved.ListenerConnected &&
-			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications
+			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications &&
+			report.NotificationsFail == saved.NotificationsFail
 		if isSame && time.Since(savedAt) < idleReportInterval || d.outage.err() != nil {
 			continue
 		}

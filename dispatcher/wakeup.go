@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
@@ -70,7 +71,10 @@ func (t *term) handleNotification() {
 	t.wake(ReasonNotify)
 	t.wakeUp.busyUntil = time.Now().Add(busyTime)
 	t.wakeUp.unnotified, t.wakeUp.missedAt = 0, time.Time{} // notifications are late, but not lost
-	t.eventLog.Resolve(missedSubject, "notifications arrive again")
+	if t.stats.AddNotification() {
+		t.eventLog.Resolve(missedSubject, "notifications arrive again")
+		chans.Signal(t.reportNow)
+	}
 }
 
 // handleRequest handles the notification of an operator, who may have freed held events, or of a standby, which wants a sign of life.
@@ -150,6 +154,7 @@ func (t *term) requestScan() {
 		t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
 			throttle.Cause{Subject: missedSubject}, w.unnotified)
 		t.opts.CheckSetup()
+		chans.Signal(t.reportNow)
 		w.unnotified = 0
 	}
 	isDue := !t.now.Before(w.nextScanAt)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/listener"
 )
@@ -53,6 +54,9 @@ func TestScanAfterAChangeOfTheIntervalReportsMissedNotifications(t *testing.T) {
 	r.SetScanInterval(100 * time.Millisecond)
 	o.await(3, "status = 'PUBLISHED' and wake = 'scan'")
 	o.awaitLog("the scan found events without a notification")
+	o.await(3, "(select report->>'notifications_are_missing' = 'true' from outbox.relays)")
+	o.notify(func(l *fakeListener) { chans.Signal(l.notified) }) // so the report changes although no event is published
+	o.await(3, "(select report->>'notifications_are_missing' = 'false' from outbox.relays)")
 	r.stop()
 	if missed := value(r.opts.Metrics.MissedNotifications); missed != 3 || checks.Load() != 2 {
 		t.Errorf("%v missed notifications, and %d checks of the set-up; want 3 and 2", missed, checks.Load())

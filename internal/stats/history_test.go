@@ -12,7 +12,7 @@ func TestHistoryHasTheLastHourMinuteByMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()
 		publish := func(lags ...time.Duration) {
-			s.AddPublished("notify", true, lags)
+			s.AddPublished("notify", lags)
 		}
 		check := func(want ...event.MinuteStats) {
 			t.Helper()
@@ -71,7 +71,7 @@ func BenchmarkAddPublished(b *testing.B) {
 	const events = 500
 	s, lags := New(), make([]time.Duration, events)
 	for b.Loop() {
-		s.AddPublished("poll", false, lags)
+		s.AddPublished("poll", lags)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*events), "ns/event")
 }

@@ -14,11 +14,10 @@ const maxHours = 24
 
 // Stats counts events for the last 24 hours, and for each minute of the last hour. Any goroutine may call its methods.
 type Stats struct {
-	mu         sync.Mutex
-	hours      []*counts // counts of each hour, the oldest first; the last element is the current hour
-	history    history   // counts of each minute of the last hour
-	missedAt   time.Time // when a scan last found an event whose notification was lost
-	notifiedAt time.Time // when the relay last published an event because of a notification
+	mu                sync.Mutex
+	hours             []*counts // counts of each hour, the oldest first; the last element is the current hour
+	history           history   // counts of each minute of the last hour
+	notificationsFail bool      // whether a notification was lost, and none has arrived since
 }
 
 // counts are the counts of one hour.
@@ -36,17 +35,14 @@ func newCounts(began time.Time) *counts {
 }
 
 // AddPublished counts events that were published now. lags contains the lag of each event. reason is why the relay polled the table when it
-// found the events, such as notify or scan. notified is true if the reason was a notification.
-func (s *Stats) AddPublished(reason string, notified bool, lags []time.Duration) {
+// found the events, such as notify or scan.
+func (s *Stats) AddPublished(reason string, lags []time.Duration) {
 	if len(lags) == 0 {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if notified {
-		s.notifiedAt = now
-	}
 	s.currentHour(now).published[reason] += int64(len(lags))
 	minute := s.history.at(now)
 	for _, lag := range lags {
@@ -58,8 +54,16 @@ func (s *Stats) AddPublished(reason string, notified bool, lags []time.Duration)
 func (s *Stats) AddMissedNotifications(events int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.missedAt = time.Now()
-	s.currentHour(s.missedAt).missedNotifications += int64(events)
+	s.notificationsFail = true
+	s.currentHour(time.Now()).missedNotifications += int64(events)
+}
+
+// AddNotification records that a notification has arrived, and reports whether it is the first after a missed one.
+func (s *Stats) AddNotification() (isFirst bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isFirst, s.notificationsFail = s.notificationsFail, false
+	return isFirst
 }
 
 // currentHour returns the counts of the current hour. It begins a new hour if the last one is over, and deletes those that are more than a
@@ -88,6 +92,6 @@ func (s *Stats) AddToReport(report *event.Report) {
 			report.FoundByReason[reason] += events
 		}
 	}
-	report.NotificationsFail = report.MissedNotifications > 0 && s.missedAt.After(s.notifiedAt)
+	report.NotificationsFail = report.MissedNotifications > 0 && s.notificationsFail
 	report.History = s.history.minutes(now)
 }

@@ -26,7 +26,7 @@ func TestTuningEndsInANumber(t *testing.T) {
 		{0.01, "none", 0, "[{0.01 true 6006} {5 false 18}] 3", "Keep 10ms"},
 	} {
 		got := Tune(&event.Report{ScanIntervalSeconds: c.seconds, Wake: c.wake, MissedNotifications: c.missed, FoundByReason: map[string]int64{"scan": 3}})
-		if fmt.Sprint(got.Intervals, got.Waited) != c.table || !strings.HasPrefix(got.Advice, c.advice) {
+		if fmt.Sprint(got.Intervals, got.Waited) != c.table || got.Waited > got.Events || !strings.HasPrefix(got.Advice, c.advice) {
 			t.Errorf("got %+v, want %+v", got, c)
 		}
 	}
@@ -35,7 +35,7 @@ func TestTuningEndsInANumber(t *testing.T) {
 // A scan may find an event just before its notification arrives. Such events did not have to wait for the scan.
 func TestEventsFoundByAScanAreNotMissed(t *testing.T) {
 	s := New()
-	s.AddPublished("scan", false, make([]time.Duration, 4))
+	s.AddPublished("scan", make([]time.Duration, 4))
 	var report event.Report
 	if s.AddToReport(&report); report.Events != 4 || report.MissedNotifications != 0 {
 		t.Errorf("%+v", report)
@@ -46,7 +46,7 @@ func TestStatsForgetAfterADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()
 		for hour := range 72 {
-			s.AddPublished("notify", true, make([]time.Duration, 10))
+			s.AddPublished("notify", make([]time.Duration, 10))
 			if hour%2 == 0 {
 				s.AddMissedNotifications(1)
 			}

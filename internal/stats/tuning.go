@@ -44,6 +44,7 @@ func Tune(report *event.Report) *Tuning {
 	if report.Wake == "none" {
 		t.Waited, checksPerMinute, cause = report.FoundByReason["scan"], versionChecksPerMinute, "the relay does not listen (--wake=none)"
 	}
+	t.Events = max(t.Events, t.Waited) // an event may have waited, and then failed
 	for _, interval := range []time.Duration{shorter(present), present, longer(present)} {
 		if interval >= minInterval {
 			statements := math.Round(StatementsPerScan*60/interval.Seconds()) + float64(checksPerMinute)
