@@ -307,7 +307,7 @@ func TestRedeliveryToOneQueue(t *testing.T) {
 	b.exec("update events set status = 'FAILED', waits_for = 'time', available_at = now() + interval '1 hour'")
 	preview(toAll, `1 of them were redelivered only to one queue, such as "billing", and have not reached it`)
 	d, err := b.Show(t.Context(), id, MaxServedPayload)
-	if err != nil || d.Timeline[0].Queue != "billing" || !strings.Contains(d.WhatNext, "outbox-relay redeliver --queue=billing "+id.String()) {
+	if err != nil || d.Timeline[0].Queue != "billing" || !strings.Contains(whatNext(d), "outbox-relay redeliver --queue=billing "+id.String()) {
 		t.Errorf("%+v, %v", d, err)
 	}
 	b.apply(toAll)

@@ -121,14 +121,14 @@ func TestShowSaysForWhichEventAnotherWaits(t *testing.T) {
 	}
 	check := func(id uuid.UUID, want string) {
 		t.Helper()
-		if d := show(id); !strings.Contains(d.WhatNext, want) || d.HeldAt == nil || !d.IsHeld() || *d.WaitsOn != "k" {
-			t.Errorf("%s, held %v; want %s", d.WhatNext, d.HeldAt, want)
+		if d := show(id); !strings.Contains(whatNext(d), want) || d.HeldAt == nil || !d.IsHeld() || *d.WaitsOn != "k" {
+			t.Errorf("%s, held %v; want %s", whatNext(d), d.HeldAt, want)
 		}
 	}
-	check(third, "PENDING: waits for event "+first.String()+", which has the same ordering key and is DEAD. Fix the cause, then: "+
+	check(third, "PENDING: waits for event "+first.String()+", which has the same ordering key and is DEAD [fix the cause, then: "+
 		"outbox-relay redeliver "+first.String())
 	b.exec("update events set status = 'FAILED', available_at = now() + interval '1 hour' where id = $1", first)
-	check(second, "is FAILED. That one will be tried again by itself")
+	check(second, "is FAILED; that one will be tried again by itself")
 	b.exec("update events set status = 'PUBLISHING', available_at = created_at where id = $1", first)
 	check(second, "is PUBLISHING")
 	b.exec("update events set status = 'PUBLISHED', published_at = now() where id = $1", first)

@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // EarlierEvent is an event for which a later event with the same ordering key waits.
@@ -16,21 +17,19 @@ type EarlierEvent struct {
 }
 
 // describeWait returns a sentence that says for which earlier event this held event waits, and what an operator can do.
-func (d *Detail) describeWait(outboxName string) string {
+func (d *Detail) describeWait() (string, []setup.Remedy) {
 	earlier := d.Earlier
 	if earlier == nil {
-		return fmt.Sprintf("%s: is the next of its ordering key, and will be sent as soon as the events in flight are confirmed", d.Status)
+		return "PENDING: is the next of its ordering key, and will be sent as soon as the events in flight are confirmed", nil
 	}
-	text := fmt.Sprintf("%s: waits for event %s, which has the same ordering key and is %s", d.Status, earlier.ID, earlier.Status)
-	if len(d.Pauses) > 0 && earlier.Status != event.Dead {
-		return text + "; " + d.describePauses(outboxName)
+	text := fmt.Sprintf("PENDING: waits for event %s, which has the same ordering key and is %s", earlier.ID, earlier.Status)
+	switch {
+	case earlier.Status == event.Dead:
+		return text, append(suggest("fix the cause, then", "redeliver", earlier.ID), suggest("or give that one up", "discard", earlier.ID)...)
+	case len(d.Pauses) > 0:
+		return d.describePauses(text + "; ")
+	case earlier.Status == event.Failed:
+		return text + "; that one will be tried again by itself", suggest("to try it at once", "redeliver", earlier.ID)
 	}
-	redeliver, discard := suggestChange("redeliver", earlier.ID, outboxName), suggestChange("discard", earlier.ID, outboxName)
-	switch earlier.Status {
-	case event.Failed:
-		return text + ". That one will be tried again by itself. To try it at once: " + redeliver
-	case event.Dead:
-		return fmt.Sprintf("%s. Fix the cause, then: %s (or give that one up: %s)", text, redeliver, discard)
-	}
-	return text
+	return text, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -148,11 +149,11 @@ func (d *Detail) readPauses(ctx context.Context, o *Outbox) error {
 	return err
 }
 
-// describePauses returns a text about each of d.Pauses, and how to end it.
-func (d *Detail) describePauses(outboxName string) string {
-	texts := make([]string, len(d.Pauses))
-	for i, p := range d.Pauses {
-		texts[i] = fmt.Sprintf("%s (to end the pause: %s)", p.Describe(), AddOutboxFlag(p.ResumeCommand(), outboxName))
+// describePauses completes a sentence with a text about each of d.Pauses, and returns how to end them.
+func (d *Detail) describePauses(beginning string) (sentence string, remedies []setup.Remedy) {
+	var texts []string
+	for _, p := range d.Pauses {
+		texts, remedies = append(texts, p.Describe()), append(remedies, setup.Remedy{Text: "to end the pause", Command: p.ResumeCommand()})
 	}
-	return strings.Join(texts, ", and ")
+	return beginning + strings.Join(texts, ", and "), remedies
 }

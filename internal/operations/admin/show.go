@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // Detail is an event with all its columns, and with an explanation of its state.
@@ -41,7 +42,8 @@ type Detail struct {
 	DroppedEntries int             `json:"timeline_dropped"` // number of old entries that were dropped to limit the timeline's length
 	Now            time.Time       `json:"now"`              // the time of the database's clock
 	DueIn          *float64        `json:"due_in_seconds"`   // seconds until available_at; negative if that has passed
-	WhatNext       string          `json:"what_next"`        // says what will happen to the event, and what an operator can do
+	WhatNext       string          `json:"what_next"`        // a sentence that says what will happen to the event
+	Remedies       []setup.Remedy  `json:"remedies"`         // what an operator can do
 }
 
 // TimelineEntry is a failed attempt, a redelivery or a discard.
@@ -137,7 +139,11 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if err := d.readPauses(ctx, o); err != nil {
 		return nil, err
 	}
-	d.WhatNext, d.Delay = d.describeNextStep(o.Name), d.measureDelay()
+	d.WhatNext, d.Remedies = d.nextStep()
+	for i := range d.Remedies {
+		d.Remedies[i].Command = AddOutboxFlag(d.Remedies[i].Command, o.Name)
+	}
+	d.Delay = d.measureDelay()
 	return &d, nil
 }
 
@@ -160,68 +166,59 @@ func (d *Detail) DescribeMandatory() string {
 	return "no: it counts as PUBLISHED even if no queue is bound"
 }
 
-// plainName matches names that are safe in a shell command, because operators copy the commands that describeNextStep returns.
+// plainName matches names that are safe in a shell command, because operators copy suggested commands.
 var plainName = regexp.MustCompile(`^[\w.:/-]+$`)
 
-// suggestChange returns the command that redelivers or discards an event of an outbox.
-func suggestChange(action string, id uuid.UUID, outboxName string) string {
-	return AddOutboxFlag(fmt.Sprintf("outbox-relay %s %s --reason WHY", action, id), outboxName)
+// suggest returns the remedy of redelivering or discarding an event.
+func suggest(text, action string, id uuid.UUID) []setup.Remedy {
+	return []setup.Remedy{{Text: text, Command: fmt.Sprintf("outbox-relay %s %s --reason WHY", action, id)}}
 }
 
-// describeNextStep returns a sentence that says what will happen to the event, and what an operator can do.
-func (d *Detail) describeNextStep(outboxName string) string {
-	action := "redeliver"
+// nextStep returns a sentence that says what will happen to the event, and what an operator can do.
+func (d *Detail) nextStep() (string, []setup.Remedy) {
+	redeliver, wait := "redeliver", toRoundedDuration(d.DueIn)
 	if d.Queue != nil && plainName.MatchString(*d.Queue) {
-		action += " --queue=" + *d.Queue
+		redeliver += " --queue=" + *d.Queue
 	} else if d.Queue != nil {
-		action += " --queue=QUEUE"
+		redeliver += " --queue=QUEUE"
 	}
-	redeliver, discard := suggestChange(action, d.ID, outboxName), suggestChange("discard", d.ID, outboxName)
-	if len(d.Pauses) > 0 && d.Earlier == nil {
-		return fmt.Sprintf("%s: is not sent, because %s", d.Status, d.describePauses(outboxName))
+	switch isPending := d.Status == event.Pending; {
+	case len(d.Pauses) > 0 && d.Earlier == nil:
+		return d.describePauses(string(d.Status) + ": is not sent, because ")
+	case isPending && d.IsHeld():
+		return d.describeWait()
+	case isPending && d.WaitsForDestination():
+		return "PENDING: will be sent when RabbitMQ accepts events of its type again; the relay tries one of them each second",
+			suggest("to try this one at once", redeliver, d.ID)
+	case isPending && d.WaitsFor == "resume":
+		return "PENDING: its pause has ended, and it will be sent after the paused events before it", nil
+	case isPending && d.AvailableAt == nil:
+		return "PENDING, but its available_at is infinity, so it will not be sent by itself", suggest("to send it", redeliver, d.ID)
+	case isPending && wait > 0:
+		return fmt.Sprintf("PENDING: will be sent in %s", wait), nil
+	case isPending && d.WaitsFor == "capacity":
+		return "PENDING: gives way to live events, and will be sent after the bulk and redelivered events before it", nil
+	case isPending:
+		return "PENDING: will be sent as soon as a relay can", nil
+	case d.Status == event.Publishing:
+		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it",
+			[]setup.Remedy{{Text: "to see the owner", Command: "outbox-relay status"}}
+	case d.Status == event.Published:
+		return "PUBLISHED: nothing more happens", suggest("to send it again", redeliver, d.ID)
+	case d.Status == event.Failed && wait > 0:
+		return fmt.Sprintf("FAILED: will be tried again by itself in %s", wait), suggest("to try at once", redeliver, d.ID)
+	case d.Status == event.Failed:
+		return "FAILED: will be tried again as soon as a relay can", nil
+	case d.Status == event.Dead && d.Outcome != nil && *d.Outcome == event.Unsendable.String():
+		return "DEAD: it can't be sent as it is, and another attempt would not help",
+			append(suggest("if the error names a setting, raise it, then", redeliver, d.ID),
+				suggest("otherwise insert a corrected event instead, then", "discard", d.ID)...)
+	case d.Status == event.Dead:
+		return "DEAD: will not be tried again", append(suggest("fix the cause, then", redeliver, d.ID), suggest("or give it up", "discard", d.ID)...)
+	case d.Status == event.Discarded:
+		return "DISCARDED: will not be sent, and will be deleted after the retention", nil
 	}
-	if d.IsHeld() && d.Status == event.Pending {
-		return d.describeWait(outboxName)
-	}
-	switch d.Status {
-	case event.Pending:
-		if d.WaitsForDestination() {
-			return "PENDING: will be sent when RabbitMQ accepts events of its type again; the relay tries one of them each second. " +
-				"To try this one at once: " + redeliver
-		}
-		if d.WaitsFor == "resume" {
-			return "PENDING: its pause has ended, and it will be sent after the paused events before it"
-		}
-		if d.AvailableAt == nil {
-			return "PENDING, but its available_at is infinity, so it will not be sent by itself. To send it: " + redeliver
-		}
-		if wait := toRoundedDuration(d.DueIn); wait > 0 {
-			return fmt.Sprintf("PENDING: will be sent in %s", wait)
-		}
-		if d.WaitsFor == "capacity" {
-			return "PENDING: gives way to live events, and will be sent after the bulk and redelivered events before it"
-		}
-		return "PENDING: will be sent as soon as a relay can"
-	case event.Publishing:
-		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it. " +
-			"To see the owner: " + AddOutboxFlag("outbox-relay status", outboxName)
-	case event.Published:
-		return "PUBLISHED: nothing more happens. To send it again: " + redeliver
-	case event.Failed:
-		if wait := toRoundedDuration(d.DueIn); wait > 0 {
-			return fmt.Sprintf("FAILED: will be tried again by itself in %s. To try at once: %s", wait, redeliver)
-		}
-		return "FAILED: will be tried again as soon as a relay can"
-	case event.Dead:
-		if d.Outcome != nil && *d.Outcome == event.Unsendable.String() {
-			return "DEAD: it can't be sent as it is, and another attempt would not help. If the error names a setting, raise it " +
-				"and redeliver the event. Otherwise insert a corrected event instead, then: " + discard
-		}
-		return fmt.Sprintf("DEAD: will not be tried again. Fix the cause, then: %s (or give it up: %s)", redeliver, discard)
-	case event.Discarded:
-		return "DISCARDED: will not be sent, and will be deleted after the retention"
-	}
-	return fmt.Sprintf("%s: this status belongs to a newer version of the program", d.Status)
+	return fmt.Sprintf("%s: this status belongs to a newer version of the program", d.Status), nil
 }
 
 // toRoundedDuration converts seconds to a duration that is rounded for display. nil becomes 0.

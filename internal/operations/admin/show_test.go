@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -65,6 +66,9 @@ func TestPayloadsOfOtherTypes(t *testing.T) {
 	}
 }
 
+// whatNext returns the next step of an event, followed by the remedies in brackets.
+func whatNext(d *Detail) string { return fmt.Sprintf("%s %s", d.WhatNext, d.Remedies) }
+
 func TestWhatNext(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -74,15 +78,15 @@ func TestWhatNext(t *testing.T) {
 	}{
 		{b.event("PENDING"), "will be sent as soon as"},
 		{b.event("PENDING", "available_at", "now() + interval '90 minutes'"), "will be sent in 1h"},
-		{b.event("PENDING", "available_at", "'infinity'"), "will not be sent by itself. To send it: outbox-relay redeliver "},
-		{b.rejected(), "accepts events of its type again; the relay tries one of them each second. To try this one at once: outbox-relay redeliver "},
+		{b.event("PENDING", "available_at", "'infinity'"), "will not be sent by itself [to send it: outbox-relay redeliver "},
+		{b.rejected(), "accepts events of its type again; the relay tries one of them each second [to try this one at once: outbox-relay redeliver "},
 		{b.event("PENDING", "waits_for", "'resume'", "waits_on", "'order.placed'"), "its pause has ended"},
 		{b.event("PUBLISHING"), "the next owner sends it"},
 		{b.event("PUBLISHING", "waits_for", "'key'", "waits_on", "'k'"), "the next owner sends it"},
 		{b.event("PUBLISHED"), "nothing more happens"},
 		{b.event("FAILED", "available_at", "now() + interval '90 minutes'"), "will be tried again by itself in 1h"},
 		{b.event("FAILED", "available_at", "now() + interval '1 microsecond'"), "tried again as soon as"},
-		{b.event("DEAD"), "will not be tried again. Fix the cause, then: outbox-relay redeliver "},
+		{b.event("DEAD"), "will not be tried again [fix the cause, then: outbox-relay redeliver "},
 		{b.event("DEAD", "timeline", `'[{"n": 1, "outcome": "impossible"}]'`), "another attempt would not help"},
 		{b.event("DISCARDED"), "will not be sent"},
 	} {
@@ -90,8 +94,8 @@ func TestWhatNext(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(d.WhatNext, test.want) || !strings.HasPrefix(d.WhatNext, string(d.Status)) {
-			t.Errorf("%s; want %s", d.WhatNext, test.want)
+		if got := whatNext(d); !strings.Contains(got, test.want) || !strings.HasPrefix(got, string(d.Status)) {
+			t.Errorf("%s; want %s", got, test.want)
 		}
 	}
 }

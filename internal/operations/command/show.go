@@ -67,7 +67,10 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 		}
 	}
 	printLine("event", d.ID.String())
-	printLine("status", d.WhatNext)
+	printLine("status", replaceControls(d.WhatNext))
+	for _, remedy := range d.Remedies {
+		printLine("", "-> "+remedy.Text+"\n\t$ "+remedy.Command)
+	}
 	printLine("waits for", replaceControls(d.DescribeWaitsFor()))
 	printLine("type", replaceControls(d.Type))
 	printLine("aggregate", replaceControls(d.AggregateType+"/"+d.AggregateID))
