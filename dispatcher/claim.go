@@ -18,7 +18,7 @@ const (
 	waitingClaimSize = 100
 	// aloneAfter is the number of takeovers after which an event is suspected of killing its relays. No other is claimed while it is in flight.
 	aloneAfter = 2
-	// minTakeovers is the lowest number of takeovers that make an event DEAD. Other events may share its first three.
+	// minTakeovers is the lowest number of takeovers that make an event DEAD. Events that were claimed with it can get three.
 	minTakeovers = 5
 )
 
@@ -71,7 +71,8 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	if len(claim.Events) == 0 {
 		t.promise(r.ValidFor)
 	}
-	if isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew; !isSkipping { // too many skipped events end each term: that is one outage
+	// Too many skipped events end one term after another. That is logged as one outage, so it must not end with each claim.
+	if isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew; !isSkipping {
 		t.outage.end()
 	}
 	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())
@@ -89,21 +90,21 @@ func (t *term) nextSearch(limit int) scanner.Search {
 	}
 	limit = min(limit, waitingClaimSize)
 	mayTakeMore := len(t.skipped.events) < maxSkipped
-	crowd := min(limit, t.roomForCrowds())
+	lowPriority := min(limit, t.roomForLowPriority())
 	for range len(scanner.Lanes) + 3 {
-		t.turn = (t.turn + 1) % (len(scanner.Lanes) + 3)
+		t.searchKind = (t.searchKind + 1) % (len(scanner.Lanes) + 3)
 		var search scanner.Search
-		switch lane := t.turn - 3; {
-		case t.turn == 0:
+		switch lane := t.searchKind - 3; {
+		case t.searchKind == 0:
 			search = t.skipped.search(t.now, limit)
 		case !mayTakeMore:
-		case t.turn == 1:
+		case t.searchKind == 1:
 			search = t.keys.search(min(limit, t.roomForHeld()))
-		case t.turn == 2:
-			search = t.gates.search(t.now, crowd)
+		case t.searchKind == 2:
+			search = t.gates.search(t.now, lowPriority)
 		default:
-			if at, ok := t.dueAt[scanner.Lanes[lane]]; ok && !t.now.Before(at) && crowd > 0 {
-				search = scanner.LaneSearch{Lane: scanner.Lanes[lane], Count: crowd}
+			if at, ok := t.dueAt[scanner.Lanes[lane]]; ok && !t.now.Before(at) && lowPriority > 0 {
+				search = scanner.LaneSearch{Lane: scanner.Lanes[lane], Count: lowPriority}
 			}
 		}
 		if search != nil {
@@ -138,7 +139,7 @@ func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
 	newEvents, reason := 0, t.reasonForNew()
 	for i := range claim.Events {
 		e := &claim.Events[i]
-		if f := t.inFlight[e.ID]; f != nil { // its lease has expired, but it is not sent again
+		if f := t.inFlight[e.ID]; f != nil { // claimed again because its lease has expired, but it is still in flight
 			f.mark.ClaimID = claim.ID
 			continue
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// trialInterval is the time between two trials of events that RabbitMQ rejects. Each gives a duplicate to the queues that work.
+// trialInterval is the time between two trials of events that RabbitMQ rejects. Each trial repeats a message in the queues that work.
 const trialInterval = time.Second
 
 // gates lets events that wait in the table go on, separately for each event type (docs/design.md, "Gates").
@@ -28,7 +28,7 @@ type gateID struct {
 // one event that is always rejected does not get all trials.
 type gate struct {
 	next     int64 // sequence number at which the next claim searches; 0 if no event waits
-	again    int64 // lowest sequence number of the events that wait below next; 0 if there is none
+	nextPass int64 // lowest sequence number of the events that wait below next; 0 if there is none
 	inFlight int   // number of its events
 
 	admitted    int       // number of events that may be claimed now; not for a resume, which admits all
@@ -83,7 +83,7 @@ func (gs *gates) add(id gateID, sequence int64) {
 	case g.next == 0:
 		g.next = sequence
 	case sequence < g.next:
-		g.again = min(cmp.Or(g.again, sequence), sequence)
+		g.nextPass = min(cmp.Or(g.nextPass, sequence), sequence)
 	}
 }
 
@@ -155,7 +155,7 @@ func (gs *gates) searched(search scanner.GateSearch, claim *scanner.Claim) {
 	for _, r := range search {
 		if id := (gateID{r.Cause, r.Type}); found[id] < r.Count && !claim.MoreWaiting {
 			g := gs.byID[id]
-			g.next, g.again = g.again, 0
+			g.next, g.nextPass = g.nextPass, 0
 		}
 	}
 }

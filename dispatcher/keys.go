@@ -32,6 +32,7 @@ type key struct {
 	isSending bool      // whether a batch of its events is out, or is about to be sent
 	stop      int64     // lowest sequence number of its events that were skipped or have to wait; all later ones are held
 
+	// If both are true when the key is released, the loop searches for its held events.
 	hasMoved  bool // whether one of its events was sent or skipped
 	hasWaited bool // whether one of its events has waited in the table, or has to
 }
@@ -129,8 +130,8 @@ func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
 	}
 }
 
-// moveStart remembers how far a key has come if its events wait for each other, because the index keeps an entry for each of them while an
-// old snapshot is open. If there are too many such keys, it forgets a random one.
+// moveStart remembers where searches can start for a key whose events have waited. So they skip the index entries that vacuum can't remove
+// while an old snapshot is open. If there are too many such keys, it forgets a random one.
 func (ks *keys) moveStart(f *flight) {
 	start, isKnown := ks.starts[f.OrderingKey]
 	if !f.Earlier.Valid {

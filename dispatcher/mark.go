@@ -70,8 +70,8 @@ func (t *term) markSoon(f *flight) {
 		t.keys.stopAt(f.key, f.Sequence)
 	}
 	t.decided = append(t.decided, f)
-	isOrdinary := f.mark.Status == event.Published && f.WaitedFor == scanner.ForRelay && (f.key == nil || !f.key.hasWaited)
-	if isOrdinary && len(t.decided) < t.opts.BatchSize && t.room() > 0 {
+	canDelay := f.mark.Status == event.Published && f.WaitedFor == scanner.ForRelay && (f.key == nil || !f.key.hasWaited)
+	if canDelay && len(t.decided) < t.opts.BatchSize && t.room() > 0 {
 		t.markBy(t.now.Add(markDelay))
 	} else {
 		t.markBy(t.now)

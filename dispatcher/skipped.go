@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxSkipped limits the skipped events. Beyond it no waiting events are claimed, and if so many are new, the term ends.
+	// maxSkipped limits the skipped events. Beyond it no waiting events are claimed, and if that many new events are skipped, the term ends.
 	maxSkipped = 10_000
 	// A skipped event is tried again after half the time for which it has been skipped, but after maxRetryInterval at the latest. It is
 	// logged once it has been skipped for that long.

@@ -18,9 +18,9 @@ const (
 
 // standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first.
 //
-// With each sign of life the owner promises when the next will come: soon while it is busy, otherwise after its next scan. It is replaced
-// if it breaks that promise. It also owes a sign of life after each notification, and if isStart is true. Only a heartbeat that changes after
-// the standby has next read it counts, because the value that it reads first may be older than the notification.
+// Each heartbeat says when the next one is due: soon while the owner is busy, otherwise after its next scan. A standby takes over if that
+// time has passed. After a notification, and if isStart is true, the owner also owes a heartbeat. The standby then reads the heartbeat, and
+// takes over if it stays unchanged for ownerTimeout from that read on.
 func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) bool {
 	var last scanner.Owner
 	var owedSince time.Time // zero if the owner owes nothing but its promise
@@ -49,7 +49,7 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool)
 		if owner.Instance != last.Instance && owner.Term != 0 {
 			d.opts.Logger.Info("standing by: another relay owns the outbox", "owner", owner.Instance)
 		}
-		// Wake an owner that has got no notification. But never answer one with another, because two standbys would do so without a pause.
+		// Wake an owner that has got no notification. But do not answer a notification, or two standbys would answer each other for ever.
 		if !owedSince.IsZero() && (last.Term == 0 || !hasNews && lookedAt.Sub(owedSince) >= ownerTimeout/2) {
 			d.notifyOthers(ctx)
 		}

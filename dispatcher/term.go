@@ -31,13 +31,13 @@ type term struct {
 	decided  []*flight // events that the loop marks next
 	markAt   time.Time // when it has to; zero if there are none
 
-	frontier  scanner.Frontier
-	claimSize int                            // maximum number of events in the next claim
-	dueAt     map[scanner.WaitsFor]time.Time // when the next event of each lane is due
-	turn      int                            // which search for waiting events is next
-	keys      keys
-	gates     gates
-	skipped   skipped
+	frontier   scanner.Frontier
+	claimSize  int                            // maximum number of events in the next claim
+	dueAt      map[scanner.WaitsFor]time.Time // when the next event of each lane is due
+	searchKind int                            // which search for waiting events is next
+	keys       keys
+	gates      gates
+	skipped    skipped
 
 	wakeUp       wakeUp
 	heartbeat    *time.Timer // fires when a sign of life is due
@@ -71,7 +71,7 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 	err = t.loop(sendCtx, confirmCtx, markCtx)
 
 	stopSending()
-	if ctx.Err() == nil { // new events wait for the next term, so rather repeat a few messages
+	if ctx.Err() == nil { // wait only briefly for confirms, because a few duplicates are better than delaying the next term
 		defer time.AfterFunc(heartbeatInterval, stopWaiting).Stop()
 	}
 	unmarked = t.finish(markCtx)
@@ -185,8 +185,8 @@ func (t *term) receiveOutcomes() {
 	}
 }
 
-// nextTurnAt returns when the loop has work even if nothing happens. Work that is due already waits for room or for RabbitMQ, and these end
-// the wait themselves. logAt is when the next log line is due.
+// nextTurnAt returns when the loop has work even if nothing happens. It ignores overdue work, which waits for room or for RabbitMQ, because an
+// outcome or a reconnect wakes the loop. logAt is when the next log line is due.
 func (t *term) nextTurnAt(logAt time.Time) time.Time {
 	next := t.wakeUp.nextScanAt
 	consider := func(at time.Time) {

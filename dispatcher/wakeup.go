@@ -29,7 +29,7 @@ var reasons = [...]Reason{ReasonStart, ReasonNotify, ReasonScan, ReasonDue, Reas
 
 const (
 	// The owner is busy for busyTime after a notification or a claim of events. Its claims then look only that far ahead for due events,
-	// because each would read the whole crowd that an open transaction has scheduled. One more claim follows, and looks further.
+	// or each would read all the events that an open transaction has scheduled. One more claim follows, and looks further.
 	busyTime = 250 * time.Millisecond
 	// forever is how far the other claims and the scans look ahead.
 	forever = 100 * 365 * 24 * time.Hour

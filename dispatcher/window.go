@@ -9,20 +9,20 @@ import (
 const (
 	// batchesInFlight limits the events in flight to this many times the batch size. The limit is called the window.
 	batchesInFlight = 4
-	// crowdShare limits retries, scheduled and bulk events together to a fifth of the window and of the Budget. A new event waits in
-	// RabbitMQ behind all that were sent before it.
-	crowdShare = 5
+	// lowPriorityShare limits retries, scheduled and bulk events together to a fifth of the window and of the Budget. A new event waits
+	// in RabbitMQ behind all that were sent before it.
+	lowPriorityShare = 5
 	// heldShare limits events that were held to half of the window. They may have more, because only one of each key is sent at a time.
 	heldShare = 2
 )
 
 // load counts the events in flight.
 type load struct {
-	bytes      int64
-	crowd      int // events that have waited for a time or at a gate
-	crowdBytes int64
-	held       int // events that have waited for their key
-	alone      int // events that may kill the relay
+	bytes            int64
+	lowPriority      int // events that have waited for a time or at a gate
+	lowPriorityBytes int64
+	held             int // events that have waited for their key
+	alone            int // events that may kill the relay
 }
 
 // count adds an event if sign is 1, and removes it if sign is -1.
@@ -34,8 +34,8 @@ func (l *load) count(f *flight, sign int) {
 	case scanner.ForKey:
 		l.held += sign
 	default:
-		l.crowd += sign
-		l.crowdBytes += size
+		l.lowPriority += sign
+		l.lowPriorityBytes += size
 	}
 	if f.Takeovers >= aloneAfter {
 		l.alone += sign
@@ -74,12 +74,12 @@ func (t *term) room() int {
 	return t.window() - len(t.inFlight)
 }
 
-// roomForCrowds returns how many more retries, scheduled and bulk events may be in flight.
-func (t *term) roomForCrowds() int {
-	if t.load.crowdBytes >= t.opts.Budget.limit/crowdShare {
+// roomForLowPriority returns how many more retries, scheduled and bulk events may be in flight.
+func (t *term) roomForLowPriority() int {
+	if t.load.lowPriorityBytes >= t.opts.Budget.limit/lowPriorityShare {
 		return 0
 	}
-	return max(t.window()/crowdShare, 1) - t.load.crowd
+	return max(t.window()/lowPriorityShare, 1) - t.load.lowPriority
 }
 
 // roomForHeld returns how many more events may be in flight that were held.
