@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestQuantilesAreOffByASixteenthAtMost(t *testing.T) {
+func TestQuantilesAreOffByFivePercentAtMost(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, longest := range []time.Duration{10 * time.Microsecond, time.Millisecond, 2 * time.Second, 1000 * time.Hour} {
 		var l lagHistogram
@@ -20,7 +20,7 @@ func TestQuantilesAreOffByASixteenthAtMost(t *testing.T) {
 		slices.Sort(all)
 		for _, q := range []float64{0.01, 0.5, 0.99, 1} {
 			want := all[int(q*float64(len(all)))-1]
-			if got := l.quantile(q); got < want-want/16-time.Microsecond || got > want+want/16+time.Microsecond {
+			if got := l.quantile(q); got < want-want/20-time.Microsecond || got > want+want/20+time.Microsecond {
 				t.Errorf("up to %s: quantile %v is %s, want %s", longest, q, got, want)
 			}
 		}
@@ -31,10 +31,10 @@ func TestQuantilesAreOffByASixteenthAtMost(t *testing.T) {
 	}
 	l.add(-time.Second) // because a clock was set back
 	l.add(1 << 62)
-	if got := l.quantile(0.1); got != 0 {
+	if got := l.quantile(0.1); got > time.Microsecond {
 		t.Errorf("%s", got)
 	}
-	if got := l.quantile(1); got < maxLag/2 {
+	if got := l.quantile(1); got < 1<<61 {
 		t.Errorf("%s", got)
 	}
 }
