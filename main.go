@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,10 +112,7 @@ func reloadSettings(args []string, lookupEnv func(string) (string, bool)) (*conf
 		return nil, err
 	}
 	_, err = parser.Parse(args)
-	if settingsErr := loader.Err(); settingsErr != nil {
-		err = settingsErr
-	}
-	return &cli.Run.Settings, err
+	return &cli.Run.Settings, cmp.Or(loader.Err(), err)
 }
 
 // printUsageError prints usageErr, an error in the command line, with a hint such as "see outbox-relay list --help". Then it prints
@@ -131,9 +129,8 @@ func printUsageError(stderr io.Writer, parsed *kong.Context, usageErr, settingsE
 		}
 		fmt.Fprintf(stderr, "outbox-relay: %s; see %s --help\n", connection.Redact(usageErr.Error()), command)
 	}
-	var configErr *config.Error
-	if errors.As(settingsErr, &configErr) {
-		fmt.Fprintf(stderr, "outbox-relay: wrong settings:\n  %s\n", strings.Join(configErr.Problems, "\n  "))
+	if settingsErr != nil {
+		fmt.Fprintf(stderr, "outbox-relay: wrong settings:\n  %s\n", strings.ReplaceAll(settingsErr.Error(), "\n", "\n  "))
 	}
 }
 

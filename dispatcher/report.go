@@ -40,10 +40,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 // Report returns a report about the last 24 hours. It contains the number of published events for each Reason and for each minute of the
 // last hour, and the state of the listener.
 func (d *Dispatcher) Report() event.Report {
-	report := event.Report{Wake: "notify", AfterDead: "wait", ScanIntervalSeconds: d.ScanInterval().Seconds()}
-	if d.opts.Policy.ContinueAfterDead {
-		report.AfterDead = "continue"
-	}
+	report := event.Report{Wake: "notify", ScanIntervalSeconds: d.ScanInterval().Seconds()}
 	if d.listener == (noListener{}) {
 		report.Wake = "none"
 	}

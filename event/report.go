@@ -13,7 +13,6 @@ type Report struct {
 	ListenerConnected   bool             `json:"listener_connected"` // whether the relay receives notifications
 	RoundTripSeconds    float64          `json:"echo_seconds"`       // round trip of the last test notification; 0 if none has arrived
 	ScanIntervalSeconds float64          `json:"scan_interval_seconds"`
-	AfterDead           string           `json:"after_dead"` // the setting --after-dead: wait or continue
 	Events              int64            `json:"events"`
 	MissedNotifications int64            `json:"missed_notifications"`      // number of events whose notification was lost
 	NotificationsFail   bool             `json:"notifications_are_missing"` // whether a notification was lost, and none has arrived since

@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -14,14 +15,6 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 )
-
-// Error contains all problems with the settings.
-type Error struct {
-	Problems []string // one line for each problem, without passwords
-}
-
-// Error returns the problems, one per line.
-func (e *Error) Error() string { return strings.Join(e.Problems, "\n") }
 
 // A Loader reads the settings of one command from the command line, the environment and the config file. It records the origin of each
 // value, and collects problems. Use a Loader for one parse only, and in one goroutine.
@@ -85,12 +78,12 @@ func (l *Loader) Parser(cli any, options ...kong.Option) (*kong.Kong, error) {
 	})
 }
 
-// Err returns an *[Error] with all problems, or nil if there are none.
+// Err returns an error with one line for each problem, or nil if there are none.
 func (l *Loader) Err() error {
 	if len(l.problems) == 0 {
 		return nil
 	}
-	return &Error{Problems: l.problems}
+	return errors.New(strings.Join(l.problems, "\n"))
 }
 
 // AddProblem adds a problem with the value of a flag, for example:

@@ -4,7 +4,7 @@
 // The value of a setting comes from the first of these places that has one: the command line, the environment, the YAML file that --config
 // names, the default. The keys of the file are the names of the flags. An environment variable that is set but empty counts as a value.
 //
-// All problems with the settings are collected, and reported together in one [Error]. Messages of this package never contain a password.
+// All problems with the settings are collected, and reported together in one error. Messages of this package never contain a password.
 //
 // A command embeds the groups of settings that it needs: File, Log, Database and Relay, or Settings, which contains all of them. A
 // [Loader] creates the parser that fills them.

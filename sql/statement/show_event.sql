@@ -6,8 +6,6 @@ select {{template "summary_columns.sql" .}},
        e.exchange, e.routing_key, e.content_type, e.mandatory, e.claim_id::text, e.claim_expires_at, e.takeovers,
        case when octet_length(e.headers::text) > 1048576 then '"too large to be shown"' else nullif(e.headers::text, 'null') end as headers_json,
        case when octet_length(e.properties::text) > 1048576 then '"too large to be shown"' else nullif(e.properties::text, 'null') end as properties_json,
-       case when e.waits_for in ('relay', 'time', 'schedule', 'capacity') and isfinite(e.available_at)
-            then extract(epoch from e.available_at - clock_timestamp())::float8 end as due_in,
        to_jsonb(array(select entry || jsonb_build_object('text', left(entry->>'text', 1000), 'os_user', left(entry->>'os_user', 1000))
                       from jsonb_array_elements(e.timeline) entry)) as timeline, clock_timestamp() as now,
        body.type as payload_type, body.size as payload_size,

@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/chans"
@@ -139,7 +140,7 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 		return r, err
 	}
 	statement, size := o.sql.Discard, batchSize
-	args := pgx.StrictNamedArgs{"reason": c.Reason, "os_user": nullIfEmpty(c.By), "statuses": s.Filter.statuses()}
+	args := pgx.StrictNamedArgs{"reason": c.Reason, "os_user": zeronull.Text(c.By), "statuses": s.Filter.statuses()}
 	if c.Action == "redeliver" {
 		statement, args["queue"], args["bulk"], args["rate"] = o.sql.Redeliver, c.Queue, s.Count > maxLiveRedelivery, nil
 	}

@@ -239,8 +239,8 @@ func TestPreviewCountsAllTypes(t *testing.T) {
 	b := newBench(t)
 	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, status, waits_for)
 		select 'order', n::text, 'order.' || n, '{}', 'DEAD', 'operator' from generate_series(1, 1100) n`)
-	if p := b.preview(byFilter("discard", withStatus(event.Dead))); p.Count != 1100 || len(p.Groups) != batchSize || p.Oldest == nil || p.Newest == nil {
-		t.Errorf("%d events in %d groups, from %v to %v", p.Count, len(p.Groups), p.Oldest, p.Newest)
+	if p := b.preview(byFilter("discard", withStatus(event.Dead))); p.Count != 1100 || len(p.Groups) != batchSize {
+		t.Errorf("%d events in %d groups", p.Count, len(p.Groups))
 	}
 }
 

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +29,9 @@ func (b *bench) failures() []FailureGroup {
 	}
 	for _, g := range groups {
 		p, err := b.Preview(b.tb.Context(), byFilter("redeliver", g.Filter))
-		if err != nil || p.Count != int64(g.Events) || !p.Oldest.Equal(g.OldestCreatedAt) || !p.Newest.Equal(g.NewestCreatedAt) {
+		if err != nil || p.Count != int64(g.Events) ||
+			!slices.ContainsFunc(p.Groups, func(pg PreviewGroup) bool { return pg.Oldest.Equal(g.OldestCreatedAt) }) ||
+			!slices.ContainsFunc(p.Groups, func(pg PreviewGroup) bool { return pg.Newest.Equal(g.NewestCreatedAt) }) {
 			b.tb.Errorf("the filter %+v selects %+v, %v; want the events of %+v", g.Filter, p, err, g)
 		}
 		if g.Remedy == "" || g.Truncated {

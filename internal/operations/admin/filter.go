@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -123,12 +124,12 @@ func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.Str
 	}
 	return pgx.StrictNamedArgs{
 		"statuses":       f.statuses(),
-		"event_type":     nullIfEmpty(f.EventType),
-		"aggregate_type": nullIfEmpty(f.AggregateType),
-		"aggregate_id":   nullIfEmpty(f.AggregateID),
-		"ordering_key":   nullIfEmpty(f.OrderingKey),
-		"outcome":        nullIfEmpty(f.Outcome),
-		"error":          nullIfEmpty(f.Error),
+		"event_type":     zeronull.Text(f.EventType),
+		"aggregate_type": zeronull.Text(f.AggregateType),
+		"aggregate_id":   zeronull.Text(f.AggregateID),
+		"ordering_key":   zeronull.Text(f.OrderingKey),
+		"outcome":        zeronull.Text(f.Outcome),
+		"error":          zeronull.Text(f.Error),
 		"since":          since,
 		"until":          until,
 
@@ -148,12 +149,4 @@ func idAt(t time.Time, filler byte) (id uuid.UUID) {
 		}
 	}
 	return id
-}
-
-// nullIfEmpty returns s, or nil if s is empty. As an argument of a statement, nil becomes NULL.
-func nullIfEmpty(s string) any {
-	if s == "" {
-		return nil
-	}
-	return s
 }

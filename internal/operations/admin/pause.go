@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
@@ -108,7 +109,7 @@ func (o *Outbox) ChangePause(ctx context.Context, c *PauseChange) (r PauseResult
 		statement = o.sql.Resume
 	}
 	if _, err = sql.ReadVersion(ctx, o.db, o.schema); err == nil && !c.DryRun {
-		args := pgx.StrictNamedArgs{"event_type": c.EventType, "reason": c.Reason, "os_user": nullIfEmpty(c.By)}
+		args := pgx.StrictNamedArgs{"event_type": c.EventType, "reason": c.Reason, "os_user": zeronull.Text(c.By)}
 		r.Changed, err = queryRow(ctx, o, statement, args, pgx.RowTo[bool])
 	}
 	if err == nil && c.Action == "pause" && c.EventType != nil {

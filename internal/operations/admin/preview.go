@@ -23,8 +23,6 @@ type Selection struct {
 type Preview struct {
 	Selection
 	Groups    []PreviewGroup `json:"groups"`    // one for each event type and status, the largest first
-	Oldest    *time.Time     `json:"oldest"`    // when the oldest event was created; null if there are no events
-	Newest    *time.Time     `json:"newest"`    // when the newest event was created; null if there are no events
 	Following int            `json:"following"` // number of waiting events that are sent after the selected ones; at most MaxCountedWaiting
 	Warnings  []string       `json:"warnings"`
 }
@@ -137,12 +135,11 @@ func (o *Outbox) countSelected(ctx context.Context, p *Preview) error {
 	args["event_ids"], args["max_groups"] = p.IDs, batchSize
 	type groupRow struct {
 		PreviewGroup
-		TotalCount               int64
-		TotalOldest, TotalNewest *time.Time
+		TotalCount int64
 	}
 	rows, err := query(ctx, o, o.sql.Preview, args, pgx.RowToStructByName[groupRow])
 	for _, row := range rows {
-		p.Groups, p.Count, p.Oldest, p.Newest = append(p.Groups, row.PreviewGroup), row.TotalCount, row.TotalOldest, row.TotalNewest
+		p.Groups, p.Count = append(p.Groups, row.PreviewGroup), row.TotalCount
 	}
 	return err
 }

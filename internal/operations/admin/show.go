@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -41,7 +42,6 @@ type Detail struct {
 	Timeline       []TimelineEntry `json:"timeline"`         // failed attempts, redeliveries and the discard, the oldest first
 	DroppedEntries int             `json:"timeline_dropped"` // number of old entries that were dropped to limit the timeline's length
 	Now            time.Time       `json:"now"`              // the time of the database's clock
-	DueIn          *float64        `json:"due_in_seconds"`   // seconds until available_at; negative if that has passed
 	WhatNext       string          `json:"what_next"`        // a sentence that says what will happen to the event
 	Remedies       []setup.Remedy  `json:"remedies"`         // what an operator can do
 }
@@ -176,7 +176,7 @@ func suggest(text, action string, id uuid.UUID) []setup.Remedy {
 
 // nextStep returns a sentence that says what will happen to the event, and what an operator can do.
 func (d *Detail) nextStep() (string, []setup.Remedy) {
-	redeliver, wait := "redeliver", toRoundedDuration(d.DueIn)
+	redeliver, wait := "redeliver", cmp.Or(d.AvailableAt, &d.Now).Sub(d.Now)
 	if d.Queue != nil && plainName.MatchString(*d.Queue) {
 		redeliver += " --queue=" + *d.Queue
 	} else if d.Queue != nil {
@@ -195,7 +195,7 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 	case isPending && d.AvailableAt == nil:
 		return "PENDING, but its available_at is infinity, so it will not be sent by itself", suggest("to send it", redeliver, d.ID)
 	case isPending && wait > 0:
-		return fmt.Sprintf("PENDING: will be sent in %s", wait), nil
+		return "PENDING: will be sent in " + FormatDuration(wait), nil
 	case isPending && d.WaitsFor == "capacity":
 		return "PENDING: gives way to live events, and will be sent after the bulk and redelivered events before it", nil
 	case isPending:
@@ -206,7 +206,7 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 	case d.Status == event.Published:
 		return "PUBLISHED: nothing more happens", suggest("to send it again", redeliver, d.ID)
 	case d.Status == event.Failed && wait > 0:
-		return fmt.Sprintf("FAILED: will be tried again by itself in %s", wait), suggest("to try at once", redeliver, d.ID)
+		return "FAILED: will be tried again by itself in " + FormatDuration(wait), suggest("to try at once", redeliver, d.ID)
 	case d.Status == event.Failed:
 		return "FAILED: will be tried again as soon as a relay can", nil
 	case d.Status == event.Dead && d.Outcome != nil && *d.Outcome == event.Unsendable.String():
@@ -219,16 +219,4 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 		return "DISCARDED: will not be sent, and will be deleted after the retention", nil
 	}
 	return fmt.Sprintf("%s: this status belongs to a newer version of the program", d.Status), nil
-}
-
-// toRoundedDuration converts seconds to a duration that is rounded for display. nil becomes 0.
-func toRoundedDuration(seconds *float64) time.Duration {
-	if seconds == nil {
-		return 0
-	}
-	d := event.ToDuration(*seconds)
-	if d > time.Minute {
-		return d.Round(time.Second)
-	}
-	return d.Round(100 * time.Millisecond)
 }

@@ -52,16 +52,13 @@ func (c *RunCommand) newOperatorHandler(
 		log.Warn("the API and the operations page are off: set --api-token (OUTBOX_API_TOKEN) to use them",
 			"http", c.HTTPAddr)
 	}
-	apiHandler := api.New(api.Options{
+	options := api.Options{
 		DB: db, Schema: c.Schema, OperatorToken: c.APIToken, ViewerToken: c.ViewerToken, Loopback: loopback,
 		Outboxes: outboxes, ReadTimeout: apiReadTimeout, Logger: log,
-	})
-	page := web.New(web.Options{
-		DB: db, Schema: c.Schema, OperatorToken: c.APIToken, ViewerToken: c.ViewerToken, Loopback: loopback,
-		Outboxes: outboxes, ReadTimeout: apiReadTimeout, FindConnectionProblems: mon.findOutages, Logger: log,
-	})
+	}
+	page := web.New(web.Options{Options: options, FindConnectionProblems: mon.findOutages})
 	mux := http.NewServeMux()
-	mux.Handle("/api/", apiHandler)
+	mux.Handle("/api/", api.New(options))
 	mux.Handle("/ui/", page)
 	mux.Handle("/ui", page)
 	mux.Handle("/{$}", page)

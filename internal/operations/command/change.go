@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -148,11 +149,11 @@ func isTerminal(r io.Reader) bool {
 // confirm prints the question, and returns an error unless the user answers yes.
 func confirm(ctx context.Context, env *Env, question string) error {
 	fmt.Fprintf(env.Stderr, "%s [y/N] ", question)
-	answer, err := readLine(ctx, env.Stdin)
-	if err != nil {
+	answer := bufio.NewScanner(env.Stdin)
+	if _, err := readWithContext(ctx, func() (bool, error) { return answer.Scan(), answer.Err() }); err != nil {
 		return err
 	}
-	switch strings.ToLower(strings.TrimSpace(answer)) {
+	switch strings.ToLower(strings.TrimSpace(answer.Text())) {
 	case "y", "yes":
 		return nil
 	}

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -141,17 +140,6 @@ func encodeObject(members map[string]string) *string {
 	}
 	text, _ := json.Marshal(members) // can't fail for strings
 	return new(string(text))
-}
-
-// readLine reads a line from r, or returns an error when ctx is done.
-func readLine(ctx context.Context, r io.Reader) (string, error) {
-	return readWithContext(ctx, func() (string, error) {
-		line, err := bufio.NewReader(r).ReadString('\n')
-		if errors.Is(err, io.EOF) {
-			err = nil
-		}
-		return line, err
-	})
 }
 
 // readWithContext calls read in a goroutine and returns its result, or an error if ctx is done first, for example after Ctrl-C. The

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
@@ -91,10 +92,10 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	}
 	printLine("attempts", fmt.Sprint(d.Attempts))
 	if d.Takeovers > 0 {
-		printLine("taken over", formatHowOften(d.Takeovers)+" from a relay that died or lost the outbox")
+		printLine("taken over", english.Plural(d.Takeovers, "time", "")+" from a relay that died or lost the outbox")
 	}
 	if d.Redeliveries > 0 {
-		redelivered := formatHowOften(d.Redeliveries)
+		redelivered := english.Plural(d.Redeliveries, "time", "")
 		if d.Queue != nil {
 			redelivered += ", now only to queue " + replaceControls(*d.Queue)
 		}
@@ -139,14 +140,6 @@ func printDelay(printLine func(name, value string), delay *admin.Delay) {
 	if delay.Cause != "" {
 		printLine("late because", delay.Cause)
 	}
-}
-
-// formatHowOften returns "once" or "2 times".
-func formatHowOften(n int) string {
-	if n == 1 {
-		return "once"
-	}
-	return fmt.Sprintf("%d times", n)
 }
 
 // printTimeline prints the failed attempts of the event, and when operators redelivered or discarded it.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
@@ -35,7 +36,8 @@ func BenchmarkMillion(b *testing.B) {
 		b.Fatal(err)
 	}
 	handler := web.New(web.Options{
-		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
+		Options:                api.Options{DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout},
+		FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "events": "events", "dead": "events?status=DEAD&error=queue",

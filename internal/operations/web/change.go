@@ -14,14 +14,10 @@ import (
 
 // changeData is the data of the page change.html, which asks for a reason before events are redelivered or discarded.
 type changeData struct {
-	Action  string // redeliver or discard
-	Fields  []hiddenField
+	Action  string     // redeliver or discard
+	Fields  url.Values // the hidden fields of the form
 	Preview *admin.Preview
-	HasIDs  bool // whether the form contains the ids of the events, so that exactly these are changed; otherwise it contains a filter
 }
-
-// hiddenField is a field of a form that the browser sends, but does not show.
-type hiddenField struct{ Name, Value string }
 
 // readRequest returns the fields that all forms for changes have.
 func readRequest(form url.Values, action string) admin.Request {
@@ -55,24 +51,18 @@ func (s *server) preview(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data := &changeData{Action: change.Action, Preview: preview, HasIDs: preview.IDs != nil}
 	fields := filterValues(preview.Filter)
-	if data.HasIDs {
+	if preview.IDs != nil {
 		fields = url.Values{"id": {strings.Join(preview.IDs, " ")}}
-		for _, group := range data.Preview.Groups {
+		for _, group := range preview.Groups {
 			if !slices.Contains(fields["status"], string(group.Status)) {
 				fields.Add("status", string(group.Status))
 			}
 		}
 	}
-	fields.Set("action", data.Action)
-	fields.Set("count", strconv.FormatInt(data.Preview.Count, 10))
-	for name, values := range fields {
-		for _, value := range values {
-			data.Fields = append(data.Fields, hiddenField{name, value})
-		}
-	}
-	return data, nil
+	fields.Set("action", change.Action)
+	fields.Set("count", strconv.FormatInt(preview.Count, 10))
+	return &changeData{Action: change.Action, Fields: fields, Preview: preview}, nil
 }
 
 // progress is the data of the templates progress and result.

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/web"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
@@ -115,8 +116,11 @@ func (p *testPage) open(path string, change func(*web.Options)) *browser {
 	p.t.Helper()
 	b := &browser{t: p.t}
 	o := web.Options{
-		DB: p.db, Schema: "outbox", OperatorToken: operatorToken, ViewerToken: viewerToken, Loopback: true, ReadTimeout: stacktest.Timeout,
-		FindConnectionProblems: func(string) []setup.Finding { return p.problems }, Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
+		Options: api.Options{
+			DB: p.db, Schema: "outbox", OperatorToken: operatorToken, ViewerToken: viewerToken, Loopback: true, ReadTimeout: stacktest.Timeout,
+			Logger: slog.New(slog.NewTextHandler(&b.log, nil)),
+		},
+		FindConnectionProblems: func(string) []setup.Finding { return p.problems },
 	}
 	if change != nil {
 		change(&o)

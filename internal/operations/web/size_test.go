@@ -22,7 +22,8 @@ import (
 func (p *testPage) newLocalHandler() http.Handler {
 	p.t.Helper()
 	page := web.New(web.Options{
-		DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout, FindConnectionProblems: func(string) []setup.Finding { return nil },
+		Options:                api.Options{DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout},
+		FindConnectionProblems: func(string) []setup.Finding { return nil },
 	})
 	apiHandler := api.New(api.Options{DB: p.db, Schema: "outbox", Loopback: true, ReadTimeout: stacktest.Timeout})
 	mux := http.NewServeMux()

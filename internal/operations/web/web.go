@@ -11,7 +11,6 @@ import (
 	"embed"
 	"errors"
 	"html/template"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"time"
@@ -21,25 +20,14 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Options are the options of New.
+// Options are the options of New. The overview and a search for events get a third of ReadTimeout, because the page then says what to do.
 type Options struct {
-	DB            sql.Database // must be a connection pool
-	Schema        string
-	OperatorToken string // for reading and changing events; if empty, nobody can change events
-	ViewerToken   string // only for reading events
-	Loopback      bool   // whether the server listens on a loopback address
-	// ReadTimeout is the timeout of requests that only read. For the overview and a search for events it is a third of that, because the page
-	// then says what to do.
-	ReadTimeout time.Duration
+	api.Options
 	// FindConnectionProblems returns the current problems of the relay's connections to PostgreSQL and RabbitMQ. It must be safe for
 	// concurrent use. outbox is the name of one of many outboxes, or empty.
 	FindConnectionProblems func(outbox string) []setup.Finding
-	Logger                 *slog.Logger
-
-	Outboxes *admin.Directory // replaces DB and Schema if the relay has many outboxes; otherwise nil
 }
 
 type server struct {
