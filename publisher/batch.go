@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// spareChannels is the number of spare channels. Suspects (history.isSuspect) have one more, so that they can't take all.
+	// spareChannels is the number of spare channels. Suspects (history.isSuspect) share a separate one, so that they can't take all.
 	spareChannels = 4
 	// spareTimeout is how long a batch waits for spare channels. So a crowd of events for missing exchanges does not keep the others waiting.
 	spareTimeout = 500 * time.Millisecond
@@ -141,7 +141,7 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	switch cause, vhost := s.awaitConfirm(context.Background(), m, d), s.endpoint.uri.Vhost; {
 	case cause == nil:
 		s.history.recordConfirm(m.Event, m.dest.exchange)
-	case errors.Is(cause, errConfirmTimeout):
+	case errors.Is(cause, errConfirmTimeout) && time.Since(d.sentAt) >= s.opts.ConfirmTimeout/2: // a younger one may be healthy
 		s.history.recordSilentType(m.Type)
 	case isLoginRefused(cause, m.dest):
 		s.abort(explain(cause, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired"))

@@ -21,8 +21,8 @@
 //   - If an event has closed its channel, or had no confirm when one timed out, events of its type are sent alone until one is confirmed.
 //     A quorum queue without a majority blocks the channel that publishes to it. Types that time out even alone share one spare channel.
 //   - If RabbitMQ denies an exchange, other events for it get the same outcome for a second, without being sent.
-//   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on that same channel. An event is
-//     blamed if this happens again during its turn.
+//   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on that shared spare channel.
+//     An event is blamed if this happens again during its turn.
 //
 // Messages keep the order of the events only within one call of Publish, and only on the main channel.
 package publisher

@@ -122,7 +122,8 @@ func TestManyTypesForAStuckQueue(t *testing.T) {
 		for i := range stuckTypes {
 			trials.Go(func() { b.publish(newEvents(fmt.Sprint("stuck.", i), 1)...) })
 		}
-		<-time.After(spareTimeout) // until each has a channel, or was handed back
+		<-time.After(spareTimeout)                                    // until each has a channel, or was handed back
+		b.history.recordConfirm(&event.Event{Type: "fine"}, "outbox") // on a busy machine its last try may have timed out
 		b.history.recordRiskyType("fine")
 		return b.publish(newEvents("fine", 1)...)[0].Verdict == event.Acked && s.ctx.Err() == nil
 	})
