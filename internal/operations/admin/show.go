@@ -139,11 +139,11 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if err := d.readPauses(ctx, o); err != nil {
 		return nil, err
 	}
-	d.WhatNext, d.Remedies = d.nextStep()
-	for i := range d.Remedies {
-		d.Remedies[i].Command = AddOutboxFlag(d.Remedies[i].Command, o.Name)
+	whatNext, remedies := d.nextStep()
+	d.WhatNext, d.Remedies, d.Delay = whatNext, []setup.Remedy{}, d.measureDelay()
+	for _, r := range remedies {
+		d.Remedies = append(d.Remedies, setup.Remedy{Text: r.Text, Command: AddOutboxFlag(r.Command, o.Name)})
 	}
-	d.Delay = d.measureDelay()
 	return &d, nil
 }
 

@@ -94,7 +94,7 @@ func TestWhatNext(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := whatNext(d); !strings.Contains(got, test.want) || !strings.HasPrefix(got, string(d.Status)) {
+		if got := whatNext(d); !strings.Contains(got, test.want) || !strings.HasPrefix(got, string(d.Status)) || d.Remedies == nil {
 			t.Errorf("%s; want %s", got, test.want)
 		}
 	}
