@@ -13,7 +13,7 @@ import (
 const reportInterval, idleReportInterval = time.Minute, time.Hour
 
 // saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
-// start, because people look then, and at once if the scan interval changes, or if notifications are missed or arrive again.
+// start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
 func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
 	var saved event.Report

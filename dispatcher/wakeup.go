@@ -150,11 +150,12 @@ func (t *term) requestScan() {
 	w := &t.wakeUp
 	if w.unnotified > 0 && !t.now.Before(w.missedAt) {
 		t.opts.Metrics.MissedNotifications.Add(float64(w.unnotified))
-		t.stats.AddMissedNotifications(w.unnotified)
+		if t.stats.AddMissedNotifications(w.unnotified) {
+			chans.Signal(t.reportNow)
+		}
 		t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
 			throttle.Cause{Subject: missedSubject}, w.unnotified)
 		t.opts.CheckSetup()
-		chans.Signal(t.reportNow)
 		w.unnotified = 0
 	}
 	isDue := !t.now.Before(w.nextScanAt)

@@ -50,12 +50,14 @@ func (s *Stats) AddPublished(reason string, lags []time.Duration) {
 	}
 }
 
-// AddMissedNotifications counts events that a scan found because their notification was lost.
-func (s *Stats) AddMissedNotifications(events int) {
+// AddMissedNotifications counts events that a scan found because their notification was lost, and reports whether notifications worked
+// until now.
+func (s *Stats) AddMissedNotifications(events int) (isFirst bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.notificationsFail = true
 	s.currentHour(time.Now()).missedNotifications += int64(events)
+	isFirst, s.notificationsFail = !s.notificationsFail, true
+	return isFirst
 }
 
 // AddNotification records that a notification has arrived, and reports whether it is the first after a missed one.
