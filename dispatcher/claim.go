@@ -18,7 +18,7 @@ const (
 	waitingClaimSize = 100
 	// aloneAfter is the number of takeovers after which an event is suspected of killing its relays. No other is claimed while it is in flight.
 	aloneAfter = 2
-	// minTakeovers is the lowest number of takeovers that make an event DEAD. Events that were claimed with it can get three.
+	// minTakeovers is the lowest number of takeovers that make an event DEAD. An innocent event can share three with a guilty one.
 	minTakeovers = 5
 )
 
