@@ -8,6 +8,8 @@ import (
 )
 
 // While an old snapshot is open, the indexes keep the entries of finished events. The relay must not read them again with each claim.
+//
+//test:slow sends thousands of events
 func TestOldSnapshotDoesNotMakeWaitingEventsExpensive(t *testing.T) {
 	t.Parallel()
 	const events = 3000

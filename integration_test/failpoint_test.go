@@ -123,6 +123,8 @@ func (h heldUpdates) await(d time.Duration) {
 func (h heldUpdates) release() { _ = h.holder.Close(context.Background()) }
 
 // One event kills every relay that claims or sends it. The events before and after it share its first takeovers, but only it ends DEAD.
+//
+//test:slow waits for fifteen takeovers
 func TestEventThatKillsEveryRelayEndsDead(t *testing.T) {
 	t.Parallel()
 	const deaths = 5 // although --max-attempts is lower

@@ -14,6 +14,8 @@ import (
 )
 
 // A hundred times the connections to both servers are cut, wherever the relay is in making new ones.
+//
+//test:slow waits for many outages in turn
 func TestManyOutagesLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	const rounds = 100

@@ -16,6 +16,8 @@ import (
 
 // Each statement and command that doctor suggests is run as it is, with the roles of docs/setup.md: doctor as the relay, a statement as
 // the schema's owner, who is no superuser, and a command as an operator. Package doctor tests the two remedies for vacuum.
+//
+//test:slow starts a PostgreSQL of its own, and dozens of processes
 func TestRemediesHelp(t *testing.T) {
 	t.Parallel()
 	o := newOutboxWithOwnServer(t, "outbox")

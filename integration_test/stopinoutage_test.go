@@ -29,6 +29,8 @@ func (p *process) stopsSoon() {
 
 // Asked to stop while a server is away, the relay ends with 0 within its grace and hands back what it has, if the database is
 // there to be told.
+//
+//test:slow waits for the end of several grace periods
 func TestStopInAnOutage(t *testing.T) {
 	t.Parallel()
 	type proxy = *stacktest.Proxy

@@ -56,6 +56,8 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 }
 
 // The owner freezes while PostgreSQL sends it more than the sockets can buffer. So the claim can't end, and keeps its locks.
+//
+//test:slow sends large events
 func TestOwnerFreezesWhileItReadsALargeClaim(t *testing.T) {
 	repeatIfStalled(func(t *testing.T) {
 		o := newOutbox(t)

@@ -128,6 +128,7 @@ func TestTakeoverBehindAPooler(t *testing.T) {
 	}
 }
 
+//test:slow waits for several scan intervals
 func TestTakeoverWithoutNotifications(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

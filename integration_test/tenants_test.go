@@ -13,6 +13,8 @@ import (
 )
 
 // A team follows docs/tenants.md, with an owner that is no superuser. The test has its own server, because roles belong to the whole server.
+//
+//test:slow starts a PostgreSQL of its own, and dozens of processes
 func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 	t.Parallel()
 	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})

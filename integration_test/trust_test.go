@@ -54,6 +54,7 @@ create view tenant_x.pauses as select tenant_x.trap()::text as event_type, now()
 grant usage on schema tenant_x to public;
 grant all on tenant_x.calls, tenant_x.schema_version, tenant_x.pauses to public`
 
+//test:slow starts a PostgreSQL of its own, and dozens of processes
 func TestSchemaOfAnUntrustedRoleIsNeverRead(t *testing.T) {
 	t.Parallel()
 	o := newOutboxWithOwnServer(t, "tenant_a")
@@ -101,6 +102,8 @@ func TestSchemaOfAnUntrustedRoleIsNeverRead(t *testing.T) {
 }
 
 // Each remedy is run as it is printed.
+//
+//test:slow starts a PostgreSQL of its own, and dozens of processes
 func TestOutboxThatIsOpenToAnUntrustedRoleIsReported(t *testing.T) {
 	t.Parallel()
 	o := newOutboxWithOwnServer(t, "tenant_a")

@@ -71,6 +71,7 @@ func TestPingOfALostSessionIsNotMissed(t *testing.T) {
 	}
 }
 
+//test:slow waits for the timeout of a ping
 func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
 	url := stacktest.NewDatabase(t)

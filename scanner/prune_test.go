@@ -40,6 +40,8 @@ func TestPruneDeletesOnlyWhatWasPublishedLongAgo(t *testing.T) {
 }
 
 // Deleting one event takes 20 ms here, and there are so many that a large step would time out.
+//
+//test:slow deletes for longer than the timeout of a statement
 func TestPruneStepsBecomeSmallerIfTheyAreSlow(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)

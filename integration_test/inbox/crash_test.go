@@ -149,6 +149,8 @@ func TestHandlerThatNeverReturns(t *testing.T) {
 }
 
 // A handler that ignores its context waits for a frozen database. That is an outage, and not the fault of the event.
+//
+//test:slow waits for the timeout of a frozen connection
 func TestFreezeWithoutAContextCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)

@@ -49,6 +49,8 @@ func TestEventThatEndsTheDatabaseIsGivenUp(t *testing.T) {
 
 // The machine of a consumer disappears while it handles an event, so that PostgreSQL still waits for it. Its transaction ends nevertheless, and
 // another consumer can handle the event.
+//
+//test:slow waits for the timeout of a transaction
 func TestTransactionOfALostMachineEnds(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
