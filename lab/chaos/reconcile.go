@@ -225,7 +225,8 @@ func (w *harness) checkRelays(ctx context.Context) {
 		if inFlight := m.Sum("outbox_in_flight_events"); inFlight != 0 {
 			w.addFinding("%s says that %v events are in flight", b.relay.Name, inFlight)
 		}
-		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+10 { // a relay can have a few connections more
+		// Each open AMQP channel has a goroutine. A connection begins with one channel, and may keep six more. A few others come and go.
+		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+6*len(w.relayGroup.entries())+10 {
 			w.addFinding("%s has %v goroutines, a new one %v", b.relay.Name, goroutines, w.baseline)
 		}
 	}
