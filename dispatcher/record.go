@@ -51,7 +51,7 @@ func (t *term) recordAttempts(reason Reason, flights []*flight) {
 			continue
 		}
 		if f.Attempt > 1 || f.WaitedFor == scanner.ForDestination {
-			t.eventLog.Resolve(subjectOf(f), "events that had failed are published now", "event_type", f.Type)
+			t.eventLog.Resolve(subjectOf(f), "retries of this event type succeed now", "event_type", f.Type)
 		}
 		lags = append(lags, f.LagAt(f.outcomeAt))
 		observeLag(lagMetric, f.LagAt(f.outcomeAt), traceID)

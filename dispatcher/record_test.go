@@ -41,7 +41,7 @@ func TestLogSaysWhenProblemsAreOver(t *testing.T) {
 	o.awaitLog("the scan found events without a notification")
 	r.SetScanInterval(time.Hour) // the relay has to wake up for the log alone
 	o.insert(1, "notified")
-	o.awaitLog(`events that had failed are published now" event_type=unbound`)
+	o.awaitLog(`retries of this event type succeed now" event_type=unbound`)
 	o.awaitLog("the database no longer refuses events")
 	o.awaitLog("notifications arrive again")
 }
