@@ -66,7 +66,7 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 	o.exec("alter table " + o.events + " disable trigger events_notify")
 	o.insert(l, "unrung", 1)
 	o.reconcile(l, c) // found by the scan
-	statusSays("Keep 200ms: events wait for the scan, because notifications were lost")
+	statusSays("Keep 200ms: events have waited for the scan, because notifications were lost")
 	o.eventually("the relay logs at debug level", func() bool {
 		return strings.Contains(relay.log.String(), `"level":"DEBUG","msg":"claimed","component":"relay"`)
 	})

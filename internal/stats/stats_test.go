@@ -20,15 +20,21 @@ func TestTuningEndsInANumber(t *testing.T) {
 		{5, "notify", 0, "[{1 false 70} {5 true 22} {30 false 12}] 0", "Keep 5s: the interval does not matter"},
 		{5, "notify", 2, "[{1 false 70} {5 true 22} {30 false 12}] 2", "Choose 1s, unless a delay of 5s does no harm"},
 		{60, "notify", 2, "[{1 false 70} {60 true 11} {120 false 11}] 2", "Choose 1s"},
-		{1, "notify", 2, "[{0.2 false 310} {1 true 70} {5 false 22}] 2", "Keep 1s: events wait"},
+		{1, "notify", 2, "[{0.2 false 310} {1 true 70} {5 false 22}] 2", "Keep 1s: events have waited"},
 		{1, "notify", 0, "[{0.2 false 310} {1 true 70} {5 false 22}] 0", "Choose 5s"},
 		{5, "none", 0, "[{1 false 66} {5 true 18} {30 false 8}] 3", "Choose 1s"},
 		{0.01, "none", 0, "[{0.01 true 6006} {5 false 18}] 3", "Keep 10ms"},
 	} {
-		got := Tune(&event.Report{ScanIntervalSeconds: c.seconds, Wake: c.wake, MissedNotifications: c.missed, FoundByReason: map[string]int64{"scan": 3}})
+		got := Tune(&event.Report{
+			ScanIntervalSeconds: c.seconds, Wake: c.wake, Events: 2,
+			MissedNotifications: c.missed, FoundByReason: map[string]int64{"scan": 3},
+		})
 		if fmt.Sprint(got.Intervals, got.Waited) != c.table || got.Waited > got.Events || !strings.HasPrefix(got.Advice, c.advice) {
 			t.Errorf("got %+v, want %+v", got, c)
 		}
+	}
+	if got := Tune(&event.Report{ScanIntervalSeconds: 1, Wake: "notify"}).Advice; !strings.HasPrefix(got, "Keep 1s for now") {
+		t.Error("without events:", got)
 	}
 }
 

@@ -53,13 +53,15 @@ func Tune(report *event.Report) *Tuning {
 	}
 	switch eventsWait := t.Waited > 0 || report.Wake == "none"; {
 	case eventsWait && present > shortInterval:
-		t.Advice = fmt.Sprintf("Choose %s, unless a delay of %s does no harm: events wait for the scan, because %s.", shortInterval, present, cause)
+		t.Advice = fmt.Sprintf("Choose %s, unless a delay of %s does no harm: events have waited for the scan, because %s.", shortInterval, present, cause)
 	case eventsWait:
-		t.Advice = fmt.Sprintf("Keep %s: events wait for the scan, because %s, but a shorter interval gains less than a second.", present, cause)
+		t.Advice = fmt.Sprintf("Keep %s: events have waited for the scan, because %s, but a shorter interval gains less than a second.", present, cause)
+	case t.Events == 0:
+		t.Advice = fmt.Sprintf("Keep %s for now: the relay has reported no event yet.", present)
 	case present < defaultInterval:
 		t.Advice = fmt.Sprintf("Choose %s: no event had to wait for the scan, so the shorter interval has only cost statements.", defaultInterval)
 	default:
-		t.Advice = fmt.Sprintf("Keep %s: the interval does not matter, because no event had to wait for the scan.", present)
+		t.Advice = fmt.Sprintf("Keep %s: the interval does not matter, because no event had to wait for the scan so far.", present)
 	}
 	return t
 }
