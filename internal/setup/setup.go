@@ -135,7 +135,7 @@ func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 		f.Text, f.Remedy = "trigger "+name+" is missing", Restore
 	case !s.TriggerEnabled:
 		f.Text, f.Remedy = "trigger "+name+" is disabled", Remedy{
-			Text: "unless services use two-phase commit", Statement: "alter table " + qualified(schema, "events") + " enable trigger " + name,
+			Text: "enable it, unless it is off for services that use two-phase commit", Statement: "alter table " + qualified(schema, "events") + " enable trigger " + name,
 		}
 	case slices.ContainsFunc(requiredParts, func(part string) bool { return !strings.Contains(s.TriggerDefinition, part) }):
 		f.Text, f.Remedy = "trigger "+name+" was altered: "+s.TriggerDefinition, Restore

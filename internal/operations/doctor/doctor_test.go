@@ -313,8 +313,13 @@ func TestFailedEventsAreAProblem(t *testing.T) {
 		t.Fatal(err)
 	}
 	if f := status.Problems[0]; f.Check != FailedCheck || f.Level != setup.Failure || !strings.Contains(f.Remedy.Command, "--outbox shop") ||
-		!strings.HasPrefix(f.Cause, "no queue (1 event, the oldest inserted 2h") {
+		!strings.HasPrefix(f.Cause, "no queue (1 event, the oldest inserted 2h") || strings.Contains(f.Cause, "other causes") {
 		t.Errorf("%+v", f)
+	}
+	env.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, available_at, last_error)
+		values ('a', '1', 'e', '{}', 'FAILED', 'time', now() + interval '1 hour', 'no exchange')`)
+	if status, err = ReadStatus(t.Context(), env.conn, "outbox", "shop"); err != nil || !strings.Contains(status.Problems[0].Cause, "other causes") {
+		t.Errorf("%+v, %v", status, err)
 	}
 }
 
