@@ -18,7 +18,8 @@ const (
 	waitingClaimSize = 100
 	// aloneAfter is the number of takeovers after which an event is suspected of killing its relays. No other is claimed while it is in flight.
 	aloneAfter = 2
-	// minTakeovers is the lowest number of takeovers that make an event DEAD. An innocent event can share three with a guilty one.
+	// minTakeovers is the lowest number of takeovers that make an event DEAD. It is above three, because a healthy event gets
+	// up to three takeovers if it was claimed together with one that kills the relay.
 	minTakeovers = 5
 )
 

@@ -130,8 +130,8 @@ func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
 	}
 }
 
-// moveStart remembers where searches can start for a key whose events have waited. So they skip the index entries that vacuum can't remove
-// while an old snapshot is open. If there are too many such keys, it forgets a random one.
+// moveStart records the sequence number at which searches for a key's waiting events can start. Such a search skips older index entries,
+// which vacuum can't remove while an old snapshot is open. Beyond maxKeyStarts keys, moveStart forgets a random one.
 func (ks *keys) moveStart(f *flight) {
 	start, isKnown := ks.starts[f.OrderingKey]
 	if !f.Earlier.Valid {

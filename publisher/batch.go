@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// spareChannels is the number of spare channels. Suspects (history.isSuspect) share a separate one, so that they can't take all.
+	// spareChannels is the number of spare channels. Events that may close the connection, or whose type gets no confirms, are called
+	// suspects. They share one additional channel, so that they can't occupy all the others.
 	spareChannels = 4
 	// spareTimeout is how long a batch waits for spare channels. So a crowd of events for missing exchanges does not keep the others waiting.
 	spareTimeout = 500 * time.Millisecond
@@ -141,7 +142,7 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	switch cause, vhost := s.awaitConfirm(context.Background(), m, d), s.endpoint.uri.Vhost; {
 	case cause == nil:
 		s.history.recordConfirm(m.Event, m.dest.exchange)
-	case errors.Is(cause, errConfirmTimeout) && time.Since(d.sentAt) >= s.opts.ConfirmTimeout/2: // a younger one may be healthy
+	case errors.Is(cause, errConfirmTimeout) && time.Since(d.sentAt) >= s.opts.ConfirmTimeout/2: // newer ones may have been just on their way
 		s.history.recordSilentType(m.Type)
 	case isLoginRefused(cause, m.dest):
 		s.abort(explain(cause, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired"))

@@ -50,8 +50,8 @@ func (s *Stats) AddPublished(reason string, lags []time.Duration) {
 	}
 }
 
-// AddMissedNotifications counts events that a scan found because their notification was lost, and reports whether notifications worked
-// until now.
+// AddMissedNotifications counts events that a scan found because their notification was lost. It reports whether these are the first
+// since a notification last arrived, or since the start.
 func (s *Stats) AddMissedNotifications(events int) (isFirst bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

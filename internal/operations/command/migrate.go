@@ -152,7 +152,8 @@ func rolePrefix(e *config.Entry) string {
 	return strings.ReplaceAll(e.Name, "-", "_") + "_"
 }
 
-// mayShareRoles reports whether the roles of two entries could get the same name, as eu with the schema west_a and eu-west with the schema a.
+// mayShareRoles reports whether the role names of e could collide with those of another entry. For example, the entry "eu" with the schema
+// "west_a" and the entry "eu-west" with the schema "a" would get the same names.
 func (c *MigrateCommand) mayShareRoles(e *config.Entry) bool {
 	return slices.ContainsFunc(c.Entries(), func(other config.Entry) bool {
 		a, b := rolePrefix(e), rolePrefix(&other)
