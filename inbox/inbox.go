@@ -72,7 +72,7 @@ func (s Schema) FirstSeenSQL(ctx context.Context, tx SQLTx, consumer string, eve
 	return first, s.explainError(err)
 }
 
-// callStatement returns a statement that calls one of the SQL functions in sql/migration/001_schema.sql.
+// callStatement returns a statement that calls one of the SQL functions in sql/migration/.
 func (s Schema) callStatement(function string) string {
 	return "select " + pgx.Identifier{string(s)}.Sanitize() + "." + function
 }

@@ -100,11 +100,7 @@ func checkWorksAlone(t *testing.T, conn *pgx.Conn, wasRepaired bool) {
 	if _, err := sql.ReadVersion(t.Context(), conn, "tenant"); err != nil {
 		t.Error(err)
 	}
-	for name, body := range sql.ExpectedDefinitions("tenant").Functions {
-		if one[string](t, conn, "select prosrc from pg_proc where pronamespace = 'tenant'::regnamespace and proname = $1", name) != body {
-			t.Errorf("function %s is not that of a new outbox", name)
-		}
-	}
+	checkFunctions(t, conn, "tenant")
 	received := listen(t, conn.Config().ConnString())
 	exec(t, conn, "begin; select template.enqueue('a', '1', 'e', '{}')")
 	if wasRepaired { // its trigger still has the template's flag, so one transaction would notify only the first of them

@@ -32,7 +32,7 @@ func ExpectedDefinitions(schema string) *Definitions {
 	}
 	text := migrationsUpTo(schema, Version())
 	for _, match := range functionPattern(schema).FindAllStringSubmatch(text, -1) {
-		expected.Functions[match[1]] = match[2]
+		expected.Functions[match[1]] = match[2] // a later migration overwrites the body of an earlier one
 	}
 	for _, match := range option.FindAllStringSubmatch(table.FindStringSubmatch(text)[1], -1) {
 		expected.Options = append(expected.Options, match[1]+"="+match[2])
@@ -45,8 +45,8 @@ func functionPattern(schema string) *regexp.Regexp {
 	return regexp.MustCompile(`(?s)\ncreate (?:or replace )?function ` + regexp.QuoteMeta(quoteName(schema)) + `\.(\w+)\(.*?\$\$(.*?)\$\$;`)
 }
 
-// repairStatements returns the statements that replace all functions by those of a version. The functions keep their privileges, except
-// that PUBLIC loses those which the migrations revoke.
+// repairStatements returns the statements that replace all functions by those of a version. They follow the order of the migrations, so
+// the latest definition remains. The functions keep their privileges, except that PUBLIC loses those which the migrations revoke.
 func repairStatements(schema string, version int32) string {
 	needed := regexp.MustCompile(functionPattern(schema).String() + `|\nrevoke execute on function [^\n]* from public;`)
 	statements := strings.Join(needed.FindAllString(migrationsUpTo(schema, version), -1), "")

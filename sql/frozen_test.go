@@ -5,29 +5,46 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"regexp"
 	"strings"
 	"testing"
 )
 
-// A database that has run a migration does not run it again, so a change of the file would never reach it.
+// A database that has run a migration does not run it again, so a change of the file would never reach it. SHA256SUMS lists the migrations
+// that somebody may have run. Only the last migration may be missing there, until it is released.
 func TestMigrationsAreOnlyAdded(t *testing.T) {
 	t.Parallel()
-	want, err := os.ReadFile("migration/SHA256SUMS")
+	frozen, err := os.ReadFile("migration/SHA256SUMS")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got strings.Builder
+	var sums strings.Builder
 	for _, name := range migrations {
-		text, err := files.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		fmt.Fprintf(&got, "%x  %s\n", sha256.Sum256(text), path.Base(name))
+		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(must(files.ReadFile(name))), path.Base(name))
 	}
-	if added, ok := strings.CutPrefix(got.String(), string(want)); !ok {
-		t.Errorf("an existing migration was changed or removed, which is allowed only before the first release (CONTRIBUTING.md). "+
-			"The checksums are\n%sinstead of\n%s", &got, want)
-	} else if added != "" {
-		t.Errorf("append this to sql/migration/SHA256SUMS:\n%s", added)
+	if added, ok := strings.CutPrefix(sums.String(), string(frozen)); !ok {
+		t.Errorf("a frozen migration was changed or removed (CONTRIBUTING.md). The checksums are\n%sinstead of\n%s", &sums, frozen)
+	} else if strings.Count(added, "\n") > 1 {
+		t.Errorf("these migrations are not in sql/migration/SHA256SUMS; join them, unless the earlier ones were released:\n%s", added)
+	}
+}
+
+func TestPageOfMigrationsLeadsToTodaysDefinitions(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("migration/README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	definition := regexp.MustCompile(`(?m)^create (?:or replace )?(?:constraint )?(function|view|trigger|table|index) (?:outbox\.)?(\w+)`)
+	latest := map[string]string{} // the file, by the kind and the name of the object
+	for _, name := range migrations[1:] {
+		for _, match := range definition.FindAllStringSubmatch(render(name, templateData("outbox")), -1) {
+			latest[match[1]+" `"+match[2]+"`"] = path.Base(name)
+		}
+	}
+	for object, file := range latest {
+		if row := fmt.Sprintf("| %s | [%s](%[2]s) |", object, file); !strings.Contains(string(page), row) {
+			t.Errorf("add this row to sql/migration/README.md:\n%s", row)
+		}
 	}
 }

@@ -117,7 +117,7 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 			m.announced = next
 			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrations[next-1]))
 		}
-		isApplied, err := m.apply(ctx, conn, next-1, render(migrations[next-1], templateData(m.Schema)))
+		isApplied, err := m.apply(ctx, conn, next-1, migrationBody(m.Schema, next))
 		if err != nil {
 			return err
 		}
@@ -187,6 +187,16 @@ func isLockFailure(err error) bool {
 	return ErrorCode(err) == "55P03" || ErrorCode(err) == "40P01" // lock_not_available, deadlock_detected
 }
 
+// migrationBody returns the statements that lead to a version from the one before. They fail if the outbox needs a repair first.
+func migrationBody(schema string, version int32) string {
+	data := templateData(schema)
+	body := render(migrations[version-1], data)
+	if version > 1 {
+		return render("require_repaired.sql", data) + body
+	}
+	return body
+}
+
 // migrationStatement returns the statement that executes body if the schema has the version before this one. The statement
 // fails if it has to wait longer than lockTimeout for a lock.
 func migrationStatement(schema string, version int32, lockTimeout time.Duration, body string) string {
@@ -202,8 +212,8 @@ func PrintMigrations(w io.Writer, schema string) error {
 	if err := CheckSchemaName(schema); err != nil {
 		return fmt.Errorf("schema %q: %w", schema, err)
 	}
-	for i, name := range migrations {
-		if _, err := io.WriteString(w, migrationStatement(schema, int32(i+1), maxLockTimeout, render(name, templateData(schema)))); err != nil {
+	for version := int32(1); version <= Version(); version++ {
+		if _, err := io.WriteString(w, migrationStatement(schema, version, maxLockTimeout, migrationBody(schema, version))); err != nil {
 			return err
 		}
 	}

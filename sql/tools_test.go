@@ -79,12 +79,7 @@ func checkMigrationTool(t *testing.T, tool migrationTool) {
 	if n := one[int](t, conn, "select count(*) from outbox.events where later is null"); n != 1 {
 		t.Errorf("%d events after the upgrade, want 1", n)
 	}
-	expected := sql.ExpectedDefinitions("outbox")
-	for name, body := range expected.Functions {
-		if one[string](t, conn, "select prosrc from pg_proc where pronamespace = 'outbox'::regnamespace and proname = $1", name) != body {
-			t.Errorf("the tool has altered the function %s, which doctor would report", name)
-		}
-	}
+	checkFunctions(t, conn, "outbox") // doctor would report it if the tool had altered them
 
 	exec(t, conn, "drop schema outbox cascade")
 	out, err := tool(t, url, dir, 4, "create table orders ();\n"+printed.String()+"select 1 / 0;\n").CombinedOutput()

@@ -5,6 +5,5 @@ select {{template "untrusted_owner.sql" "@schema::text"}} as untrusted_owner,
        (select relkind::text from pg_class where relnamespace = n.oid and relname = 'schema_version') as version_kind,
        exists (select from pg_class c join pg_attribute on attrelid = c.oid
                where relnamespace = n.oid and relname = 'events' and attname = 'lease_expiries') as is_older_form,
-       (select min(substring(prosrc from '(?n)insert into (.+)[.]events')) from pg_proc
-        where pronamespace = n.oid and proname = 'enqueue' and 'own_table' = any (proargnames)) as name_in_functions
+       {{template "name_in_functions.sql" "@schema::text"}} as name_in_functions
 from (select) one left join pg_namespace n on n.nspname = @schema::text
