@@ -8,14 +8,15 @@ with marks as materialized (
            as m (id, claim_id, wake, age, status, waits_for, waits_on, holds_key, delay, outcome, code, error)
 ), locked as materialized (
   select m.*, e.ctid as tid from marks m join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}}
-  where e.claim_id = m.claim_id and e.status = 'PUBLISHING' and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}})
+  where {{template "has_claim.sql"}} and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}})
   for no key update of e skip locked
 ), marked as (
   update only {{.schema}}.events e
   set status = m.status, waits_for = m.waits_for, waits_on = nullif(m.waits_on, ''), holds_key = m.holds_key, wake = m.wake,
       attempts = e.attempts - (m.status = 'PENDING')::int, takeovers = case when m.status = 'DEAD' then e.takeovers else 0 end,
       claim_id = case when m.status = 'PUBLISHED' then e.claim_id end, claim_expires_at = null, term = null,
-      claimed_at = case when m.waits_for <> 'schedule' then e.claimed_at end, -- so that cancel knows that it was not sent
+      -- cancel reads from a null that the event was never sent. An event with a timeline has had an attempt before this claim.
+      claimed_at = case when m.waits_for <> 'schedule' or e.timeline is not null then e.claimed_at end,
       published_at = case when m.status = 'PUBLISHED' then now() - make_interval(secs => m.age) end,
       finished_at = case when m.status = 'PUBLISHED' then now() end,
       redeliver_to_queue = case when m.status <> 'PUBLISHED' then e.redeliver_to_queue end,
@@ -31,6 +32,6 @@ with marks as materialized (
   from locked m where e.ctid = m.tid
   returning e.id
 )
-select m.id, e.id is not null and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}}) as is_claimed
+select m.id, e.id is not null and {{template "has_claim.sql"}} and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}}) as is_claimed
 from marks m left join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}} and e.claim_id = m.claim_id
 where m.id not in (select id from marked) and e.status is distinct from 'PUBLISHED'
