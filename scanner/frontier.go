@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgtype/zeronull"
 )
 
@@ -44,6 +45,14 @@ type Frontier struct {
 type position struct {
 	time     time.Time
 	sequence int64
+}
+
+// searchTime returns the time at which a search from p begins. The zero time stands for -infinity, because people may set available_at to that.
+func (p position) searchTime() pgtype.Timestamptz {
+	if p.time.IsZero() {
+		return pgtype.Timestamptz{InfinityModifier: pgtype.NegativeInfinity, Valid: true}
+	}
+	return pgtype.Timestamptz{Time: p.time, Valid: true}
 }
 
 // summaryRow contains what a claim or a scan has seen. A scan sets only the first group of fields.
@@ -106,7 +115,7 @@ func (f *Frontier) args(v *CommonArgs) namedArgs {
 		"open_sequences": column(xids, func(xid uint64) int64 { return f.open[xid].sequence }),
 		"open_times":     column(xids, func(xid uint64) time.Time { return f.open[xid].time }),
 		"lanes":          column(Lanes[:], func(lane WaitsFor) string { return string(lane) }),
-		"lane_times":     column(Lanes[:], func(lane WaitsFor) time.Time { return f.lanes[lane].time }),
+		"lane_times":     column(Lanes[:], func(lane WaitsFor) pgtype.Timestamptz { return f.lanes[lane].searchTime() }),
 		"lane_sequences": column(Lanes[:], func(lane WaitsFor) int64 { return f.lanes[lane].sequence }),
 	}
 }

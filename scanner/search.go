@@ -40,7 +40,10 @@ type LaneSearch struct {
 
 func (s LaneSearch) statement(all *sql.Statements, f *Frontier, args namedArgs) string {
 	start := f.lanes[s.Lane]
-	args["lane"], args["lane_time"], args["lane_sequence"], args["count"] = string(s.Lane), start.time, start.sequence, s.Count
+	args["lane"] = string(s.Lane)
+	args["lane_time"] = start.searchTime()
+	args["lane_sequence"] = start.sequence
+	args["count"] = s.Count
 	return all.Claim["lane"]
 }
 
