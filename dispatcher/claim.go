@@ -7,7 +7,6 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/scanner"
-	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 const (
@@ -77,6 +76,9 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 		t.outage.end()
 	}
 	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())
+	if err := t.checkReplaced(claim.Events); err != nil {
+		return false, err
+	}
 	t.handleClaim(r, &claim)
 	if t.skipped.newEvents >= maxSkipped {
 		return false, fmt.Errorf("%d new events can't be claimed: the log names some of them", t.skipped.newEvents)
@@ -110,6 +112,18 @@ func (t *term) nextSearch(limit int) scanner.Search {
 		}
 		if search != nil {
 			return search
+		}
+	}
+	return nil
+}
+
+// checkReplaced returns an error if an event has the id of one in flight, but is not the same: somebody has deleted and inserted it again,
+// or has changed its status and redelivered it. The outcome of the old event must not count for the new one, so the term has to end.
+func (t *term) checkReplaced(events []scanner.Claimed) error {
+	for i := range events {
+		e := &events[i]
+		if f := t.inFlight[e.ID]; f != nil && (f.Sequence != e.Sequence || f.Redeliveries != e.Redeliveries) {
+			return fmt.Errorf("event %s was inserted again or redelivered while it was being sent: it will be sent again", e.ID)
 		}
 	}
 	return nil
@@ -169,9 +183,8 @@ func (t *term) admit(f *flight) {
 	switch {
 	case f.Takeovers >= t.maxTakeovers():
 		t.giveUp(f)
-	case f.DueIn > 0: // not due yet; a claim finds such an event if it was inserted while triggers were disabled
-		t.letWait(f, scanner.ForSchedule, "")
-		f.mark.HoldsKey = f.key != nil && f.DueIn <= sql.ClockTolerance
+	case f.DueIn > 0:
+		t.postpone(f)
 	case f.key != nil && t.mustWaitForKey(f):
 		t.letWait(f, scanner.ForKey, f.OrderingKey)
 	case t.gates.isPaused(f.Type):

@@ -33,7 +33,7 @@ type key struct {
 	stop      int64     // lowest sequence number of its events that were skipped or have to wait; all later ones are held
 
 	// If both are true when the key is released, the loop searches for its held events.
-	hasMoved  bool // whether one of its events was sent or skipped
+	hasMoved  bool // whether one of its events was sent or passed over
 	hasWaited bool // whether one of its events has waited in the table, or has to
 }
 
@@ -67,6 +67,15 @@ func (ks *keys) stopAt(k *key, sequence int64) {
 	if start, ok := ks.starts[k.name]; ok {
 		ks.starts[k.name] = min(start, sequence)
 	}
+}
+
+// passOver is called for an event that is not sent now, and that may not hold its key in the table afterwards.
+//
+// The later events are held for the moment all the same. A claim tells only the last earlier event that holds the key. If that is this one,
+// it may hide another that still waits. When the key is released, a search finds out whether they can go on.
+func (ks *keys) passOver(k *key, sequence int64) {
+	k.hasMoved = true
+	ks.stopAt(k, sequence)
 }
 
 // mustWaitForKey reports whether a claimed event has to be held in the table.

@@ -9,6 +9,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/failpoint"
 	"github.com/outbox-relay/outbox-relay/scanner"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // markDelay is how long the mark of a published event may be put off if nothing waits for it. So one statement marks many events, and claims
@@ -55,10 +56,26 @@ func (t *term) letWait(f *flight, cause scanner.WaitsFor, name string) {
 	t.markSoon(f)
 }
 
+// postpone sets the mark of an event that was claimed before its time. That happens if it was inserted while triggers were disabled, if
+// somebody has changed its available_at or redelivered it, or if the database's clock has gone back.
+//
+// The event lets the later ones of its key pass only if it is scheduled for much later, and has not held the key so far. Otherwise they
+// wait for it, however long that takes.
+func (t *term) postpone(f *flight) {
+	t.letWait(f, scanner.ForSchedule, "")
+	if f.key != nil && !f.HoldsKey && f.IsScheduled && f.DueIn > sql.ClockTolerance {
+		f.mark.HoldsKey = false
+		t.keys.passOver(f.key, f.Sequence)
+	}
+}
+
 // giveUp sets the mark of an event that seems to kill each relay that claims it.
 func (t *term) giveUp(f *flight) {
 	f.mark.Status, f.mark.WaitsFor, f.mark.Outcome = event.Dead, scanner.ForOperator, takenOver
 	f.mark.Error = fmt.Sprintf("%d relays in a row died or lost the outbox after they had claimed this event", f.Takeovers)
+	if f.key != nil {
+		t.keys.passOver(f.key, f.Sequence)
+	}
 	t.markSoon(f)
 }
 

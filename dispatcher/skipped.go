@@ -52,8 +52,7 @@ func (t *term) skip(candidates []scanner.Candidate) {
 		}
 		if c.OrderingKey != "" {
 			e.key = t.keys.acquire(c.OrderingKey)
-			e.key.hasMoved = true
-			t.keys.stopAt(e.key, c.Sequence)
+			t.keys.passOver(e.key, c.Sequence)
 		}
 	}
 }

@@ -68,6 +68,10 @@ type Claimed struct {
 	DueIn     time.Duration // positive if its time has not come
 	Bulk      bool
 	Takeovers int
+
+	// IsScheduled reports whether the event's available_at is more than sql.ClockTolerance after its created_at. Unlike DueIn, this does not
+	// change if the database's clock is set back.
+	IsScheduled bool
 }
 
 // Candidate is an event that a claim has found.

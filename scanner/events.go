@@ -36,7 +36,7 @@ func (s *Scanner) readEvents(rows pgx.Rows) (events []Claimed, err error) {
 	targets := columns{
 		"id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age, "due_in": &dueIn, "bytes": &size,
 		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "takeovers": &e.Takeovers, "waits_for": (*string)(&e.WaitedFor), "bulk": &e.Bulk,
-		"ordering_key": &e.OrderingKey, "holds_key": &e.HoldsKey, "was_held": &e.Held, "earlier": &earlier,
+		"ordering_key": &e.OrderingKey, "holds_key": &e.HoldsKey, "was_held": &e.Held, "earlier": &earlier, "is_scheduled": &e.IsScheduled,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &payload,
 		"payload_bytes": &payloadBytes, "properties": &e.Properties, "mandatory": &e.Mandatory,

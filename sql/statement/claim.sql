@@ -20,16 +20,18 @@ with ended as materialized (
   for update of e skip locked
 ), claimed as (
   -- None of these columns is in an index, so that the update can be HOT. The upper 32 bits of a term name the relay.
+  -- If the last claim has not ended, its attempt goes on. claim_expires_at tells that, and not the status, which people change by hand.
   update only {{.schema}}.events e
   set status = 'PUBLISHING', claim_id = @claim_id::uuid, term = @term::bigint, claimed_at = now(), claim_expires_at = now() + @lease::interval,
-      attempts = attempts + (status <> 'PUBLISHING')::int,
-      takeovers = takeovers + (status = 'PUBLISHING' and term >> 32 is distinct from @term >> 32)::int
+      attempts = attempts + (claim_expires_at is null)::int,
+      takeovers = takeovers + (claim_expires_at is not null and term >> 32 is distinct from @term >> 32)::int
   from locked where e.ctid = locked.tid
   returning id, sequence, created_at, attempts, redeliveries, takeovers, waits_for, holds_key, bulk is true as bulk, bytes,
     held_at is not null as was_held, coalesce(ordering_key, '') as ordering_key,
     aggregate_type, aggregate_id, event_type, routing_key, exchange, redeliver_to_queue, content_type, mandatory,
     date_part('epoch', clock_timestamp()) - date_part('epoch', coalesce(due_at, created_at)) as age,
     case when available_at = created_at then 0 else date_part('epoch', available_at) - date_part('epoch', clock_timestamp()) end as due_in,
+    available_at > created_at + interval '{{.clock_tolerance}}' as is_scheduled,
     case when ordering_key <> '' then (
       select w.id from only {{.schema}}.events w
       where w.ordering_key = e.ordering_key and {{template "holds_key.sql"}} and w.sequence < e.sequence
