@@ -50,16 +50,17 @@ func TestCancelStaysOpenPastTheEventsTime(t *testing.T) {
 	const n = 120
 	cancelling := map[string]*pgx.Conn{"commit": o.connect(), "rollback": o.connect()} // by the way in which the transaction ends
 	for end, conn := range cancelling {
-		for delay, cancelled := 250*time.Millisecond, 0; cancelled < n; delay *= 2 { // a busy machine may be too late at first
-			_, err := conn.Exec(t.Context(), "rollback; begin")
-			must(t, err)
-			o.exec("delete from outbox.events where event_type = $1", end)
-			o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, available_at, waits_for, ordering_key, holds_key)
-				select 'a', '1', $1::text, '{}', at, state, case n when 1 then $1::text || state end, n = 1
-				from unnest('{relay,time,schedule,capacity}'::text[]) state, generate_series(1, $2) n, (select now() + $3::interval as at) due`,
-				end, n/4, delay)
-			must(t, conn.QueryRow(t.Context(), `select count(*) filter (where outbox.cancel(id) = 'cancelled')
-				from outbox.events where event_type = $1`, end).Scan(&cancelled))
+		o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, waits_for, ordering_key, holds_key)
+			select 'a', '1', $1::text, '{}', state, case n when 1 then $1::text || state end, n = 1
+			from unnest('{relay,time,schedule,capacity}'::text[]) state, generate_series(1, $2) n`, end, n/4)
+		// For all other sessions the events' time has come. For this one it has not, so that cancel can't be too late.
+		_, err := conn.Exec(t.Context(), "begin; update outbox.events set available_at = now() + interval '1 hour' where event_type = '"+end+"'")
+		must(t, err)
+		var cancelled int
+		must(t, conn.QueryRow(t.Context(), `select count(*) filter (where outbox.cancel(id) = 'cancelled')
+			from outbox.events where event_type = $1`, end).Scan(&cancelled))
+		if cancelled != n {
+			t.Fatalf("%d of %d events were cancelled", cancelled, n)
 		}
 	}
 	c := o.consume()
@@ -68,7 +69,6 @@ func TestCancelStaysOpenPastTheEventsTime(t *testing.T) {
 		t.Helper()
 		o.eventually(condition, func() bool { return o.count("select count(*) from outbox.events where "+condition) == want })
 	}
-	await(0, "available_at > now()")
 	o.exec("select outbox.enqueue('a', '1', 'follower', '{}', ordering_key => ordering_key) from outbox.events where ordering_key <> ''")
 	o.exec(`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, waits_for)
 		select 'a', '1', 'other', '{}', unnest('{relay,time,schedule,capacity}'::text[])`)

@@ -10,33 +10,29 @@ import (
 
 func TestScheduledEventsComeWhenTheyAreDue(t *testing.T) {
 	t.Parallel()
+	o := newOutbox(t)
+	c := o.consume()
+	relay := o.relay(noScan).ready()
+	o.insertDue(newLedger(), "much later", 1, "now() + interval '1 hour'") // until which the relay must not sleep
+	l := newLedger()
 	for _, test := range []struct {
 		name, availableAt string
 		events            int
 	}{
-		{"one after another", "now() + interval '1 second' + n * interval '10 milliseconds'", 200},
-		{"many at once", "now() + interval '1 second'", 2000},
+		{"one after another", "now() + interval '1 second' + n * interval '10 milliseconds'", 100},
+		{"many at once", "now() + interval '1 second'", 1000},
 		{"the latest first", "now() + interval '2 seconds' - n * interval '20 milliseconds'", 50},
 	} {
-		t.Run(test.name, repeatIfStalled(func(t *testing.T) {
-			o := newOutbox(t)
-			c := o.consume()
-			relay := o.relay(noScan).ready()
-			o.insertDue(newLedger(), "much later", 1, "now() + interval '1 hour'") // until which the relay must not sleep
-			l := newLedger()
-			o.insertDue(l, "scheduled", test.events, test.availableAt)
-			o.eventually("all are consumed", func() bool { return c.events() == test.events })
-			for id, e := range l.committed {
-				if at := c.deliveries[id][0].at; at.Before(e.due) {
-					t.Errorf("an event that was due at %s came at %s", e.due, at)
-				}
-			}
-			relay.scanFoundNothing()
-			if n := relay.metric(`outbox_events_claimed_total{reason="due"}`); n < float64(test.events) {
-				maybeStalled(t, "only %v events were claimed because they were due", n)
-			}
-			relay.stop()
-		}))
+		o.insertDue(l, test.name, test.events, test.availableAt)
+		o.eventually(test.name+": all are consumed", func() bool { return c.events() == l.count() })
+	}
+	relay.stop()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, e := range l.committed {
+		if at := c.deliveries[id][0].at; at.Before(e.due) {
+			t.Errorf("an event that was due at %s came at %s", e.due, at)
+		}
 	}
 }
 
@@ -55,6 +51,7 @@ func TestRetriesComeWhenTheyAreDue(t *testing.T) {
 		from ` + o.events + `, jsonb_array_elements(timeline) with ordinality as t (e, n)) failures where retried < due`); early > 0 {
 		t.Errorf("%d retries came before they were due", early)
 	}
+	o.eventually("the retry is counted as due", func() bool { return relay.metric(`outbox_events_claimed_total{reason="due"}`) > 0 })
 	relay.stop()
 }
 

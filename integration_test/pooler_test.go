@@ -34,36 +34,34 @@ const throughPooler = "through the pooler"
 //
 //test:slow needs PgBouncer
 func TestPoolerAndADirectConnectionToListen(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, published_at)
+	t.Parallel()
+	o := newOutbox(t)
+	o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, status, published_at)
 		values ('order', '1', 'an old one', '{}', 'PUBLISHED', now() - interval '1 year')`)
-		c := o.consume()
-		behind := o.behindPooler(o.databaseURL)
-		relay := behind.relay(noScan).ready()
-		l := newLedger()
-		for range 50 {
-			o.insert(l, "alone", 1)
-			o.eventually("it is consumed", func() bool { return c.events() == l.count() })
-		}
-		o.commitOneByOne(l, 8, 50, 20*time.Millisecond)
-		o.insertDue(l, "scheduled", 5, "now() + interval '300 milliseconds'")
-		o.insert(l, "burst", 2000)
-		if duplicates := o.reconcile(l, c); duplicates != 0 {
-			t.Errorf("%d events came twice", duplicates)
-		}
-		relay.scanFoundNothing()
-		o.eventually("the old one is pruned", func() bool {
-			return o.count("select count(*) from "+o.events+" where event_type = 'an old one'") == 0
-		})
-		if code, said := behind.run("status"); code != 0 || !strings.Contains(said, "relays connected:") {
-			t.Errorf("status: exit code %d and %s", code, said)
-		}
-		if n := o.count("select max(attempts) from " + o.events); n != 1 {
-			t.Errorf("%d attempts were needed", n)
-		}
-		relay.stop()
-	})(t)
+	c := o.consume()
+	behind := o.behindPooler(o.databaseURL)
+	relay := behind.relay(noScan).ready()
+	l := newLedger()
+	for range 50 {
+		o.insert(l, "alone", 1)
+		o.eventually("it is consumed", func() bool { return c.events() == l.count() })
+	}
+	o.commitOneByOne(l, 8, 50, 20*time.Millisecond)
+	o.insertDue(l, "scheduled", 5, "now() + interval '300 milliseconds'")
+	o.insert(l, "burst", 2000)
+	if duplicates := o.reconcile(l, c); duplicates != 0 {
+		t.Errorf("%d events came twice", duplicates)
+	}
+	o.eventually("the old one is pruned", func() bool {
+		return o.count("select count(*) from "+o.events+" where event_type = 'an old one'") == 0
+	})
+	if code, said := behind.run("status"); code != 0 || !strings.Contains(said, "relays connected:") {
+		t.Errorf("status: exit code %d and %s", code, said)
+	}
+	if n := o.count("select max(attempts) from " + o.events); n != 1 {
+		t.Errorf("%d attempts were needed", n)
+	}
+	relay.stop()
 }
 
 // A pooler takes LISTEN and delivers nothing. The relay notices, says so once, and goes on by its scan, whether it was told

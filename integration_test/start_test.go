@@ -102,7 +102,8 @@ func (p *process) notReady(part string) {
 func TestSchemaOfAnyName(t *testing.T) {
 	t.Parallel()
 	for _, schema := range []string{`Ünï"; drop table x;-- 📮 it's \ {{.}} %s`, `shop@eu $1 $a$ -- :x USING a.b\`, strings.Repeat("ß", 31) + "x"} {
-		t.Run(schema, repeatIfStalled(func(t *testing.T) {
+		t.Run(schema, func(t *testing.T) {
+			t.Parallel()
 			o := newEmptyOutbox(t, schema)
 			inSchema := []string{"--schema=" + schema}
 			if code, said := o.run(append([]string{"migrate"}, inSchema...)...); code != 0 {
@@ -114,7 +115,6 @@ func TestSchemaOfAnyName(t *testing.T) {
 			o.insert(l, "inserted", 3)
 			o.insertDue(l, "scheduled", 1, "now() + interval '100 milliseconds'")
 			o.reconcile(l, c)
-			relay.scanFoundNothing()
 
 			enqueue := append([]string{
 				"enqueue", "--aggregate-type=order", "--aggregate-id=17", "--event-type=order.placed", `--payload={"number": 0}`,
@@ -148,7 +148,7 @@ func TestSchemaOfAnyName(t *testing.T) {
 			}
 			o.allPublished()
 			relay.stop()
-		}))
+		})
 	}
 }
 

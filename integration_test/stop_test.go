@@ -13,14 +13,16 @@ func TestStopInABurst(t *testing.T) {
 	o := newOutbox(t)
 	c := o.consume()
 	l := newLedger()
-	o.eventually("a relay stopped in a burst", func() bool { // which may be over too soon on a busy machine
-		relay, seen := o.relay(noScan).ready(), c.events()
-		o.insert(l, "burst", 8000)
-		o.eventually("the burst flows", func() bool { return c.events() > seen+1000 })
-		relay.stop()
-		o.nothingClaimed()
-		return o.count("select count(*) from "+o.events+" where status = 'PENDING'") > 0
-	})
+	relay := o.relay(noScan, "--batch-size=100", "--grace=1m").ready()
+	held := o.holdUpdatesTo("PUBLISHED") // so that the burst can't be over before the signal
+	o.insert(l, "burst", 2000)
+	held.await(0)
+	relay.signal(syscall.SIGTERM)
+	held.release()
+	if code := relay.exitCode(); code != 0 {
+		t.Errorf("exit code %d after SIGTERM, want 0", code)
+	}
+	o.nothingClaimed()
 	if n := o.count("select coalesce(max(attempts), 0) from " + o.events + " where status = 'PENDING'"); n != 0 {
 		t.Errorf("handing back spent %d attempts", n)
 	}

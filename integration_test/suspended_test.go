@@ -7,7 +7,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
@@ -17,7 +16,8 @@ import (
 func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 	t.Parallel()
 	for _, point := range []string{"claimed", "sent", "confirmed"} {
-		t.Run(point, repeatIfStalled(func(t *testing.T) {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
 			const events = oneClaim
 			o := newOutbox(t)
 			c := o.consume()
@@ -42,8 +42,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			if n := other.metric("outbox_claims_lost_total"); n != 0 {
 				t.Errorf("the other lost %v leases", n)
 			}
-			sleeper.logged(lostOutbox)
-			sleeper.standsByAfter(1)
+			sleeper.says(lostOutbox)
 			other.stop()
 			sleeper.ready()
 			o.insert(l, "later", events)
@@ -51,7 +50,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 				t.Errorf("%d repeats of %d events in flight", repeats, events)
 			}
 			sleeper.stop()
-		}))
+		})
 	}
 }
 
@@ -59,26 +58,22 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 //
 //test:slow sends large events
 func TestOwnerFreezesWhileItReadsALargeClaim(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		o.freezeInALargeClaim(o)
-	})(t)
+	t.Parallel()
+	o := newOutbox(t)
+	o.freezeInALargeClaim(o)
 }
 
 //test:slow needs PgBouncer
 func TestOwnerFreezesWhileItReadsALargeClaimBehindAPooler(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		o.freezeInALargeClaim(o.behindPooler(o.databaseURL))
-	})(t)
+	t.Parallel()
+	o := newOutbox(t)
+	o.freezeInALargeClaim(o.behindPooler(o.databaseURL))
 }
 
 // freezeInALargeClaim starts its relays with the URLs of way.
 func (o *outbox) freezeInALargeClaim(way *outbox) {
 	c, l := o.consume(), newLedger()
-	owner, standby := way.ownerAndStandby(longLease...)
-	standby.signal(syscall.SIGSTOP) // until the claim is stuck
-	wantOwners(0, standby)
+	owner := way.relay(longLease...).ready().owns()
 	held := o.holdUpdatesTo("PUBLISHING")
 	rows, err := o.pool.Query(o.tb.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
 		select 'test', 'a', 'large', json_build_object('number', number, 'padding', repeat('x', $2)) from unnest($1::int[]) number
@@ -91,13 +86,12 @@ func (o *outbox) freezeInALargeClaim(way *outbox) {
 	o.eventually("PostgreSQL waits for the owner", func() bool {
 		return o.count("select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'ClientWrite'") > 0
 	})
-	standby.signal(syscall.SIGCONT)
-	standby.takesOver(time.Now())
+	way.relay(longLease...).owns()
 	o.reconcile(l, c)
 	marked := o.rows()
 
 	owner.signal(syscall.SIGCONT)
-	owner.standsByAfter(1)
+	owner.stop()
 	if now := o.rows(); !slices.Equal(now, marked) {
 		o.tb.Errorf("the old owner has changed what the new one had marked: %q, and before %q", now, marked)
 	}

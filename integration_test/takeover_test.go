@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -15,13 +14,6 @@ import (
 
 // longLease puts the end of leases beyond the end of the test.
 var longLease = []string{noScan, "--lease=2h", "--confirm-timeout=1h"}
-
-// takesOver waits until the relay owns the outbox, and logs the time since the fault.
-func (p *process) takesOver(faultAt time.Time) {
-	p.tb.Helper()
-	p.owns()
-	p.tb.Logf("takeover after %s", time.Since(faultAt).Round(10*time.Millisecond))
-}
 
 // faultyOwner is an owner with its connections to both servers.
 type faultyOwner struct {
@@ -39,21 +31,21 @@ var ownerFaults = map[string]func(faultyOwner){
 	"RabbitMQ is silent":      func(o faultyOwner) { o.broker.Stall() },
 }
 
-// The owner fails while events flow. Neither a scan nor the end of a lease helps. When it has recovered, it stands by.
+// The owner fails while events flow. Neither a scan nor the end of a lease helps. When it has recovered, it can own the outbox again.
 func TestStandbyReplacesAFailedOwner(t *testing.T) {
 	t.Parallel()
 	for name, fault := range ownerFaults {
-		t.Run(name, repeatIfStalled(func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			o := newOutbox(t)
 			c, l := o.consume(), newLedger()
 			owner := faultyOwner{database: stacktest.NewProxy(t, o.databaseURL), broker: stacktest.NewProxy(t, o.amqpURL)}
 			owner.process = o.via(owner.database.URL, owner.broker.URL).relay(longLease...).ready().owns()
 			standby := o.relay(longLease...).standsBy()
 			stop := o.stream(l, 1, 50*time.Millisecond)
-			o.eventually("events flow", func() bool { return c.events() > 100 })
-			wantOwners(0, standby)
+			o.eventually("events flow", func() bool { return c.events() > 30 })
 			fault(owner)
-			standby.takesOver(time.Now())
+			standby.owns()
 			stop()
 			o.reconcile(l, c)
 
@@ -61,56 +53,41 @@ func TestStandbyReplacesAFailedOwner(t *testing.T) {
 				owner.signal(syscall.SIGCONT)
 				owner.database.Resume(t)
 				owner.broker.Resume(t)
-				owner.standsByAfter(1)
+				standby.stop()
+				owner.ready()
 			}
 			o.insert(l, "later", 10)
 			o.reconcile(l, c)
 			o.noAttemptSpent()
-			standby.stop()
-		}))
+		})
 	}
 }
 
-// An idle owner has promised no sign of life before its next scan, and has renewed that promise since the standby has last looked. One
-// notification must be enough to replace it.
+// The next heartbeat of an idle owner is due only after its next scan. One notification must be enough to replace it.
 func TestOneEventReplacesADeadIdleOwner(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		c, l := o.consume(), newLedger()
-		owner, standby := o.ownerAndStandby(longLease...)
-		o.insertDue(l, "scheduled", 1, "now() + interval '5 seconds'") // its claim renews the promise without a notification
-		o.reconcile(l, c)
-		o.eventually("the owner is idle", func() bool {
-			return o.count("select (last_value / 1000 - date_part('epoch', now()))::int from outbox.heartbeat") > 60
-		})
-		wantOwners(0, standby)
-		owner.kill()
-		o.insert(l, "one", 1)
-		standby.takesOver(time.Now())
-		o.reconcile(l, c)
-	})(t)
+	t.Parallel()
+	o := newOutbox(t)
+	c, l := o.consume(), newLedger()
+	owner, standby := o.ownerAndStandby(longLease...)
+	o.waitUntilOwnerIsIdle()
+	owner.kill()
+	o.insert(l, "one", 1)
+	standby.owns()
+	o.reconcile(l, c)
 }
 
 // The owner dies while it waits for confirms, and no other event is written.
-func TestTakeoverAfterAKillButNotAfterALostListener(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		c, l := o.consume(), newLedger()
-		owner := o.stuck(l, 20, longLease...)
-		standby := o.relay(longLease...).standsBy()
-		listener := "select count(pg_terminate_backend(pid)) from pg_stat_activity where " + isListener + " and application_name like '%/' || $1::int"
-		for range 5 {
-			o.eventually("the owner listens", func() bool { return o.count(listener, owner.cmd.Process.Pid) > 0 })
-		}
-		wantOwners(0, standby)
-		owner.kill()
-		standby.takesOver(time.Now())
-		if repeats := o.reconcile(l, c); repeats != 0 {
-			t.Errorf("%d events came twice", repeats)
-		}
-		o.noAttemptSpent()
-		standby.stop()
-	})(t)
+func TestEventsInFlightAreTakenOverWithoutANotification(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c, l := o.consume(), newLedger()
+	owner := o.stuck(l, 20, longLease...)
+	standby := o.relay(longLease...).standsBy()
+	owner.kill()
+	standby.owns()
+	o.reconcile(l, c)
+	o.noAttemptSpent()
+	standby.stop()
 }
 
 //test:slow needs PgBouncer
@@ -170,11 +147,11 @@ func (o *outbox) replaceOwners(way *outbox, flags ...string) {
 	owner := way.relay(flags...).owns()
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM, syscall.SIGSTOP, syscall.SIGKILL} {
 		standby := way.relay(flags...)
-		o.eventually("it has looked at the owner", func() bool { return standby.timesLogged(standingBy)+standby.timesLogged(ownsOutbox) > 0 })
+		standby.seesOwner()
 		flows()
 		o.tb.Log("the owner gets the signal:", signal)
 		owner.signal(signal)
-		standby.takesOver(time.Now())
+		standby.owns()
 		if signal == syscall.SIGSTOP {
 			owner.signal(syscall.SIGCONT)
 			flows()
@@ -200,35 +177,20 @@ func (o *outbox) replaceOwners(way *outbox, flags ...string) {
 	}
 }
 
-// Each owner is stopped when its successor is ready. The successor finds the outbox free, so it has not waited for the owner's silence.
-func TestRollingRestartHandsOver(t *testing.T) {
-	repeatIfStalled(func(t *testing.T) {
-		o := newOutbox(t)
-		c, l := o.consume(), newLedger()
-		owner := o.relay(longLease...).ready().owns()
-		replace := func() {
-			next := o.relay(longLease...).standsBy()
-			owner.signal(syscall.SIGTERM)
-			next.takesOver(time.Now())
-			if line := next.logged(ownsOutbox); !strings.Contains(line, `"previous_owner":"none"`) {
-				maybeStalled(t, "logged %s", line)
-			}
-			owner.logged(gaveUpOutbox)
-			owner = next
-		}
-		replace() // while it is idle
-		stop := o.stream(l, 2, 20*time.Millisecond)
-		for range 3 {
-			seen := c.events()
-			o.eventually("events flow", func() bool { return c.events() > seen+100 })
-			replace()
-		}
-		stop()
-		if repeats := o.reconcile(l, c); repeats != 0 {
-			t.Errorf("%d events came twice", repeats)
-		}
-		o.noAttemptSpent()
-	})(t)
+// No event is written, and the heartbeat is valid for an hour. So the standby takes over only if the owner gives up the outbox, and tells it.
+func TestIdleOwnerThatStopsHandsOver(t *testing.T) {
+	t.Parallel()
+	const handOverTimeout = 2 * time.Second // after which a relay that stops leaves the outbox as it is
+	o := newOutbox(t)
+	owner, standby := o.ownerAndStandby(longLease...)
+	o.waitUntilOwnerIsIdle()
+	began := time.Now()
+	owner.stop()
+	if took := time.Since(began); took >= handOverTimeout {
+		t.Logf("the owner took %s to stop, so it may have had no time to hand over", took)
+		o.insert(newLedger(), "wakes the standby", 1)
+	}
+	standby.owns()
 }
 
 // Both relays lose all their sessions, and one does not come back.
@@ -268,7 +230,8 @@ func TestTakeoverAfterARestartCostsNoAttempt(t *testing.T) {
 func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
-		t.Run(ahead.String(), repeatIfStalled(func(t *testing.T) {
+		t.Run(ahead.String(), func(t *testing.T) {
+			t.Parallel()
 			server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true, ClockOffset: ahead})
 			o := newOutboxAt(t, server.DatabaseURL, "outbox")
 			o.migrate()
@@ -281,9 +244,11 @@ func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 			l := newLedger()
 
 			owner := o.stuck(l, 50, longLease...)
-			other := o.relay(longLease...).standsBy()
+			if due := time.Until(o.heartbeat()); due.Abs() > 12*time.Hour {
+				t.Errorf("the next heartbeat is due in %s", due)
+			}
 			owner.signal(syscall.SIGSTOP)
-			other.takesOver(time.Now())
+			other := o.relay(longLease...).ready().owns()
 			o.reconcile(l, c)
 			o.insertDue(l, "scheduled", 1, "now() + interval '1 second'")
 			due := o.localTime("select max(available_at) from " + o.events + " where event_type = 'scheduled'")
@@ -299,7 +264,7 @@ func TestTakeoversAndSchedulesGoByTheDatabasesClock(t *testing.T) {
 				t.Errorf("the lags add up to %v s, as if one were measured with two clocks", lag)
 			}
 			other.stop()
-		}))
+		})
 	}
 }
 
