@@ -1,10 +1,7 @@
 package main
 
 import (
-	"encoding/json"
 	"slices"
-	"strings"
-	"time"
 )
 
 // window is the maximum number of events of an outbox that a relay has in flight.
@@ -40,14 +37,18 @@ func (w *harness) isExplained(e *entry) bool {
 
 // checkRepeats checks that relays have published no more events again than were in flight during faults and takeovers. Each repeat is charged
 // to the earliest of these that can explain it.
-func (w *harness) checkRepeats(s *totals) {
+func (w *harness) checkRepeats(takeovers []takeover) {
 	type account struct {
 		cause  int
 		outbox *outbox
 	}
-	takeovers := w.readTakeovers()
-	s.takeovers = len(takeovers)
-	causes, charged := slices.Concat(w.episodes, takeovers), map[account]int{}
+	causes := slices.Clone(w.episodes)
+	for _, t := range takeovers {
+		if t.previous != noOwner {
+			causes = append(causes, episode{cost: oneWindow, outbox: t.outbox.name, from: t.at.Add(-lease), to: t.at})
+		}
+	}
+	charged := map[account]int{}
 	slices.SortFunc(causes, func(a, b episode) int { return a.to.Compare(b.to) })
 	for n := range w.ledger.events {
 		e := &w.ledger.events[n]
@@ -62,19 +63,4 @@ func (w *harness) checkRepeats(s *totals) {
 			w.addFinding("REPEATED: number %d, and no fault or takeover explains it; %s", n, e.describe())
 		}
 	}
-}
-
-// readTakeovers returns the moments at which a relay has replaced an owner, according to the logs. On a busy machine that needs no fault.
-func (w *harness) readTakeovers() (takeovers []episode) {
-	for _, line := range w.logLines() {
-		var record struct {
-			Time          time.Time
-			Outbox        string
-			PreviousOwner string `json:"previous_owner"`
-		}
-		if strings.Contains(line, "this relay owns the outbox") && json.Unmarshal([]byte(line), &record) == nil && record.PreviousOwner != "none" {
-			takeovers = append(takeovers, episode{cost: oneWindow, outbox: record.Outbox, from: record.Time.Add(-lease), to: record.Time})
-		}
-	}
-	return takeovers
 }

@@ -53,6 +53,7 @@ func (w *harness) injectFaults(ctx, interrupted context.Context) error {
 		e, err := w.inject(ctx, together, n)
 		if err == nil && (!skipRecovery || len(together) > 1) {
 			if e.recovery, err = w.waitForRecovery(interrupted, e.to); err == nil {
+				w.recordRecovery()
 				w.logf("recovered %s after the end of: %s", e.recovery.Round(10*time.Millisecond), e.name())
 			} else if interrupted.Err() != nil {
 				e.recovery, err = -1, nil
@@ -113,12 +114,14 @@ func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episo
 	var over sync.WaitGroup
 	for i, f := range together {
 		e.kinds, e.cost = append(e.kinds, f.kind), e.cost.plus(f.cost)
+		hit := &impact{}
+		w.impacts = append(w.impacts, hit)
 		over.Go(func() {
 			r := rand.New(rand.NewPCG(w.o.seed, 1000+2*n+uint64(i)))
 			if i > 0 {
 				_ = kit.Sleep(ctx, randomUpTo(r, 2*time.Second))
 			}
-			errs[i] = f.injectInto(ctx, w, r)
+			errs[i] = f.injectInto(ctx, w, r, hit)
 		})
 	}
 	over.Wait()
@@ -126,14 +129,17 @@ func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episo
 	return e, errors.Join(errs...)
 }
 
-func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand) error {
+// injectInto runs the fault, and records in hit what it has hit.
+func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, hit *impact) error {
 	o, name := pick(r, w.outboxes), f.kind
 	if f.target == database || f.target == databaseLinks || f.target == pauses {
 		name += fmt.Sprintf(" (%s, server %d)", o.name, o.server+1)
 	}
+	hit.from = time.Now()
+	hit.outboxes = w.outboxesHitBy(f, o)
 	logf := func(format string, args ...any) { w.logf(name+": "+format, args...) }
 	defer logf("over")
-	if err := f.inject(ctx, &faultEnv{harness: w, outbox: o, logf: logf}, r); err != nil {
+	if err := f.inject(ctx, &faultEnv{harness: w, outbox: o, impact: hit, logf: logf}, r); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil

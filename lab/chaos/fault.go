@@ -37,9 +37,16 @@ const (
 // faultEnv is what a fault can use to do its work.
 type faultEnv struct {
 	*harness
-	outbox *outbox                          // for faults of one table, one vhost or one PostgreSQL server
+	outbox *outbox // for faults of one table, one vhost or one PostgreSQL server
+	impact *impact
 	logf   func(format string, args ...any) // writes a line about this fault to the timeline
 }
+
+// hits records that the fault is about to stop, kill or freeze the slot's relay.
+func (f *faultEnv) hits(b *slot) { f.impact.relayPIDs = append(f.impact.relayPIDs, b.relay.PID()) }
+
+// queuesFull is the only fault of RabbitMQ that costs no relay its connection.
+const queuesFull = "broker queues full"
 
 var faults = []fault{
 	{"relay killed", relays, oneWindow, killRelay(pickAny)},
@@ -60,7 +67,7 @@ var faults = []fault{
 	{"broker links forgotten", brokerLinks, oneWindow, breakProxies(toBroker, (*stack.Proxy).StallOpen)},
 	{"broker forbids publishing", brokerLinks, oneWindow, forbidPublishing},
 	{"broker exchange deleted", brokerLinks, cost{windows: 1, failsAttempts: true}, deleteExchange},
-	{"broker queues full", brokerLinks, oneWindow, limitQueues},
+	{queuesFull, brokerLinks, oneWindow, limitQueues},
 	{"database killed", database, lostMarks, restartDatabase(true)},
 	{"database restarted", database, oneWindow, restartDatabase(false)},
 	{"database frozen", database, oneWindow, freezeDatabase},

@@ -21,11 +21,12 @@ import (
 
 // totals are the results of a run.
 type totals struct {
-	committed, rolledBack int // events, by the state of their transaction
-	ordered               int // committed events with an ordering key
-	relayRepeats          int // messages that a relay has published again
-	takeovers             int // times that a relay has replaced the owner of an outbox
-	retried               int // events with more than one attempt to publish them
+	committed, rolledBack int      // events, by the state of their transaction
+	ordered               int      // committed events with an ordering key
+	relayRepeats          int      // messages that a relay has published again
+	takeovers             int      // times that a relay has replaced the owner of an outbox
+	unexplainedAt         []string // times of day of the takeovers that no fault explains
+	retried               int      // events with more than one attempt to publish them
 	mostAttempts          int
 	drained               time.Duration // time from the last fault until all events were handled
 }
@@ -67,6 +68,7 @@ func (w *harness) reconcile(ctx context.Context) (s totals, err error) {
 		w.checkSessions(ctx, conns[o])
 	}
 	w.checkRelays(ctx)
+	w.stoppedAt = time.Now()
 	if err := w.relayGroup.stop(); err != nil {
 		w.addFinding("%v", err)
 	}
@@ -166,7 +168,9 @@ func (w *harness) compare(s *totals, effects map[int]int) (wrong []int) {
 			}
 		}
 	}
-	w.checkRepeats(s)
+	takeovers := w.readTakeovers()
+	w.checkTakeovers(s, takeovers)
+	w.checkRepeats(takeovers)
 	for _, finding := range l.findings {
 		w.addFinding("%s", finding)
 	}

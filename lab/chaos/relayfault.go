@@ -25,6 +25,7 @@ func killRelay(choose picker) func(context.Context, *faultEnv, *rand.Rand) error
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		b, away := choose(f.relayGroup, r), randomUpTo(r, 3*time.Second)
 		f.logf("%s killed, %s away", b.relay.Name, away)
+		f.hits(b)
 		b.relay.Kill()
 		_ = kit.Sleep(ctx, away)
 		return f.relayGroup.start(b, r)
@@ -36,6 +37,7 @@ func killAllRelays(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	f.logf("all relays killed, %s away", away)
 	all := f.relayGroup.findSlots(true)
 	for _, b := range all {
+		f.hits(b)
 		b.relay.Kill()
 	}
 	_ = kit.Sleep(ctx, away)
@@ -51,6 +53,7 @@ func freezeRelay(choose picker, most time.Duration) func(context.Context, *fault
 	return func(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 		b, frozen := choose(f.relayGroup, r), randomBetween(r, 200*time.Millisecond, most)
 		f.logf("%s frozen for %s", b.relay.Name, frozen)
+		f.hits(b)
 		return freeze(ctx, b.relay, frozen)
 	}
 }
@@ -60,6 +63,7 @@ func freezeRelay(choose picker, most time.Duration) func(context.Context, *fault
 func freezeOwnerUntilReplaced(ctx context.Context, f *faultEnv, r *rand.Rand) error {
 	frozen, longer, began := pickOwner(f.relayGroup, r), randomUpTo(r, lease), time.Now()
 	f.logf("%s frozen", frozen.relay.Name)
+	f.hits(frozen)
 	if err := frozen.relay.Freeze(); err != nil {
 		return err
 	}
@@ -104,6 +108,7 @@ func addOrRemoveRelay(_ context.Context, f *faultEnv, r *rand.Rand) error {
 // stopRelay stops a relay with SIGTERM. The relay must end in time, also during another fault.
 func (f *faultEnv) stopRelay(b *slot) {
 	f.logf("%s stopped", b.relay.Name)
+	f.hits(b)
 	if err := b.relay.Stop(); err != nil {
 		f.addFinding("%v", err)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -54,6 +55,8 @@ func (w *harness) report(s totals, faultsTook time.Duration) {
 		{"longest recovery", percentile(slices.Concat(slices.Collect(maps.Values(recoveries))...), 100)},
 		{"drained after the last fault in", s.drained.Round(10 * time.Millisecond)},
 		{"takeovers", s.takeovers},
+		{"takeovers that no fault explains", len(s.unexplainedAt)},
+		{"their times", cmp.Or(strings.Join(s.unexplainedAt, " "), "-")},
 		{"relay processes", w.relayGroup.starts},
 	} {
 		fmt.Fprintf(out, "%s\t%v\n", line.what, line.value)

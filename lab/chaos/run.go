@@ -49,6 +49,8 @@ type harness struct {
 	timeline   io.Writer
 	baseline   int // highest number of goroutines of a relay at the beginning
 	episodes   []episode
+	impacts    []*impact // one for each fault
+	stoppedAt  time.Time // when the test began to stop the relays at its end
 
 	mu       sync.Mutex
 	findings []string // failed checks
