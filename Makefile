@@ -7,7 +7,7 @@ LDFLAGS  := -X $(COMMAND).version=$(VERSION) -X $(COMMAND).commit=$(COMMIT)
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-setup test-on chaos bench bench-compare model lint fmt vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-setup test-on test-upgrade chaos bench bench-compare model lint fmt vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -49,6 +49,12 @@ test-setup:
 
 test-on: ## all tests with other versions of the servers: POSTGRES=18 RABBITMQ=4.2; SUITES=test for the quick ones
 	scripts/test-on $(or $(SUITES),test test-slow)
+
+test-upgrade: build ## upgrade from another revision under load, and go back; REV=v1.0.0 names it
+	@[ -n "$(REV)" ] || { echo "usage: make test-upgrade REV=revision" >&2; exit 2; }
+	scripts/build-revision $(REV) "$(CURDIR)/bin/outbox-relay-old"
+	go -C lab build -trimpath -o ../bin/upgrade ./upgrade
+	scripts/servers --always -- bin/upgrade bin/outbox-relay-old ./outbox-relay
 
 chaos: ## hurt relays and servers at random, ten minutes long, then reconcile; CHAOS="-duration 1h" sets its flags
 	go -C lab build -o ../bin/chaos ./chaos
