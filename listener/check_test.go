@@ -168,7 +168,7 @@ func TestNotifierWakesItsOutboxOnce(t *testing.T) {
 		wakes             bool
 	}{{1, 0, true}, {0, 1, false}, {3, 0, true}, {0, 3, true}, {0, 3, false}, {0, 1, true}} {
 		if step.notified > 0 {
-			s.recordNotification(step.notified)
+			s.recordNotification("", step.notified)
 		} else {
 			s.recordCounter(step.counter, false)
 		}

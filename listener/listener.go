@@ -55,6 +55,9 @@ const (
 // commit, or the id of a Listener. The name of a schema can't contain it.
 const senderSeparator = "\n"
 
+// relayPrefix begins the id of each Listener.
+const relayPrefix = "relay "
+
 // Listener LISTENs for notifications while Run runs. Any goroutine may call the other methods at any time.
 type Listener struct {
 	opts           Options
@@ -91,7 +94,7 @@ func New(o Options) *Listener {
 	backOff.InitialInterval, backOff.MaxInterval, backOff.Multiplier = minReconnectDelay, maxReconnectDelay, 2
 	return &Listener{
 		opts: o, subscriptions: map[string]*Subscription{}, byCounter: map[uint32]*Subscription{}, checkRequested: make(chan struct{}, 1),
-		pingRequested: make(chan struct{}, 1), backOff: backOff, id: "relay " + uuid.NewString(),
+		pingRequested: make(chan struct{}, 1), backOff: backOff, id: relayPrefix + uuid.NewString(),
 	}
 }
 
@@ -157,7 +160,7 @@ func (l *Listener) HandleNotification(ctx context.Context, n *pgconn.Notificatio
 		_ = s.socket.SetReadDeadline(time.Time{})
 	}
 	if sub := l.subscriptions[schema]; sub != nil && sender != l.id {
-		sub.recordNotification(number)
+		sub.recordNotification(sender, number)
 	}
 	l.mu.Unlock()
 	if number != 0 {

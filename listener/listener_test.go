@@ -105,11 +105,11 @@ func TestNotifyOthersWakesOthersOnly(t *testing.T) {
 	if err := one.NotifyOthers(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	one.await(other.Requested(), "the other is woken")
+	one.await(other.RelayNotified(), "the other is woken")
 	one.exec("notify outbox_relay, 'later'")
 	one.await(later.Requested(), "a later notification has arrived")
-	if len(one.Requested()) > 0 {
-		t.Error("it has woken itself")
+	if len(one.RelayNotified()) > 0 || len(other.Requested()) > 0 {
+		t.Error("it has woken itself, or the other takes it for an operator")
 	}
 }
 

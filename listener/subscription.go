@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/internal/chans"
@@ -12,7 +13,10 @@ type Subscription struct {
 	listener *Listener
 	schema   string
 
-	notified, requested, connectionChanged chan struct{}
+	notified          chan struct{}
+	requested         chan struct{}
+	relayNotified     chan struct{}
+	connectionChanged chan struct{}
 
 	// Listener.mu guards these fields.
 	counter uint32 // the oid of the outbox's counter; 0 until it was found
@@ -23,7 +27,12 @@ type Subscription struct {
 // have one open Subscription at a time.
 func (l *Listener) Subscribe(schema string) *Subscription {
 	s := &Subscription{
-		listener: l, schema: schema, notified: make(chan struct{}, 1), requested: make(chan struct{}, 1), connectionChanged: make(chan struct{}, 1),
+		listener:          l,
+		schema:            schema,
+		notified:          make(chan struct{}, 1),
+		requested:         make(chan struct{}, 1),
+		relayNotified:     make(chan struct{}, 1),
+		connectionChanged: make(chan struct{}, 1),
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -47,8 +56,11 @@ func (s *Subscription) Close() {
 // Notified returns a channel that receives a value after a writer has committed to the outbox, whether it has notified or not.
 func (s *Subscription) Notified() <-chan struct{} { return s.notified }
 
-// Requested returns a channel that receives a value after an operator has changed events or pauses, or another relay has called NotifyOthers.
+// Requested returns a channel that receives a value after an operator has changed events or pauses.
 func (s *Subscription) Requested() <-chan struct{} { return s.requested }
+
+// RelayNotified returns a channel that receives a value after another relay has called NotifyOthers.
+func (s *Subscription) RelayNotified() <-chan struct{} { return s.relayNotified }
 
 // ConnectionChanged returns a channel that receives a value when notifications begin or cease to arrive. RoundTrip tells which. The caller
 // has to poll then, because notifications may have been lost.
@@ -64,16 +76,19 @@ func (s *Subscription) NotifyOthers(ctx context.Context) error {
 	return s.listener.notify(ctx, s.schema)
 }
 
-// recordNotification wakes the outbox. number is the value that the notifying writer got from the counter, or 0 for another sender. If it is
-// the next one, the check that follows need not wake the outbox again. The caller holds Listener.mu.
-func (s *Subscription) recordNotification(number int64) {
-	if number == 0 {
+// recordNotification handles a notification for the outbox. number is the value that a writer got from the counter, or 0 for another sender.
+// The caller holds Listener.mu.
+func (s *Subscription) recordNotification(sender string, number int64) {
+	switch {
+	case strings.HasPrefix(sender, relayPrefix):
+		chans.Signal(s.relayNotified)
+	case number == 0:
 		chans.Signal(s.requested)
-		return
-	}
-	chans.Signal(s.notified)
-	if number == s.known+1 {
-		s.known = number
+	default:
+		chans.Signal(s.notified)
+		if number == s.known+1 { // so the check that follows need not wake the outbox again
+			s.known = number
+		}
 	}
 }
 
