@@ -18,8 +18,6 @@ import (
 const (
 	// statementTimeout is the default timeout of a statement. If it takes longer, its connection is probably dead.
 	statementTimeout = 15 * time.Second
-	// slowTimeout is the timeout of a scan, which reads all index entries that an old snapshot keeps from being removed.
-	slowTimeout = 5 * time.Minute
 	// maxLockedPause is the longest time between two attempts of a statement while its table is locked.
 	maxLockedPause = 500 * time.Millisecond
 )
@@ -38,19 +36,6 @@ func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read f
 	return retryWhileLocked(ctx, func() error { return s.queryOnce(ctx, text, args, read) })
 }
 
-// querySlowly is like query for a statement that may take minutes. Such statements together get only half of the connections.
-func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
-	defer cancel()
-	return retryWhileLocked(ctx, func() error {
-		if err := s.db.slowConns.Acquire(ctx, 1); err != nil {
-			return err
-		}
-		defer s.db.slowConns.Release(1)
-		return s.queryOnce(ctx, text, args, read)
-	})
-}
-
 func retryWhileLocked(ctx context.Context, query func() error) error {
 	for pause := lockTimeout; ; pause = min(2*pause, maxLockedPause) {
 		err := query()
@@ -65,13 +50,21 @@ func retryWhileLocked(ctx context.Context, query func() error) error {
 
 // queryOnce executes a statement. It returns an error if the statement has to wait for a lock.
 func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+	_, err := s.queryTimed(ctx, text, args, read)
+	return err
+}
+
+// queryTimed is like queryOnce, and also returns how long the statement has used its connection.
+func (s *Scanner) queryTimed(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) (took time.Duration, err error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	text, values, err := s.bind(ctx, text, args)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	err = s.db.Use(ctx, func(conn *pgx.Conn) error {
+		began := time.Now()
+		defer func() { took = time.Since(began) }()
 		if s.db.behindPooler.Load() {
 			return s.queryBehindPooler(ctx, conn, text, values, read)
 		}
@@ -83,9 +76,9 @@ func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, re
 	})
 	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
 		s.db.pool.Reset()
-		return fmt.Errorf("the database is read-only, or a standby: %w", err)
+		return took, fmt.Errorf("the database is read-only, or a standby: %w", err)
 	}
-	return err
+	return took, err
 }
 
 // withDefaultTimeout returns a context that ends after statementTimeout, unless ctx has a deadline of its own.

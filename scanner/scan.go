@@ -3,12 +3,20 @@ package scanner
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
-// maxParked is the maximum number of results of FindParked.
-const maxParked = 1000
+const (
+	// maxParked is the maximum number of results of FindParked.
+	maxParked = 1000
+	// A scan reads all index entries that an old snapshot keeps from being removed, which can take minutes. But its connection may also have
+	// gone silent. So the timeout of its statements is scanTimeoutFactor times the duration of the last scan, at least statementTimeout, and
+	// at most maxScanTimeout.
+	scanTimeoutFactor = 4
+	maxScanTimeout    = 5 * time.Minute
+)
 
 // ScanResult is the result of a scan. Pass it to [Frontier.Include].
 type ScanResult struct {
@@ -21,6 +29,8 @@ type ScanResult struct {
 
 // Scan searches all indexes from their start, and claims nothing. It returns ErrTermOver if v.Term is over.
 func (s *Scanner) Scan(ctx context.Context, v *CommonArgs) (*ScanResult, error) {
+	lastDuration := time.Duration(s.scanDuration.Swap(0))
+	s.scanTimeout = min(max(scanTimeoutFactor*lastDuration, s.minScanTimeout), maxScanTimeout)
 	var found ScanResult
 	err := s.querySlowly(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
 		return found.seen.read(rows, columns{"parked": &found.Parked})
@@ -31,7 +41,8 @@ func (s *Scanner) Scan(ctx context.Context, v *CommonArgs) (*ScanResult, error) 
 	if err != nil {
 		return nil, fmt.Errorf("scanning the outbox: %w", err)
 	}
-	found.State, found.HasNew = found.seen.state(), found.seen.firstNew > 0
+	found.State = found.seen.state()
+	found.HasNew = found.seen.firstNew > 0
 	return &found, nil
 }
 
@@ -50,4 +61,27 @@ func (s *Scanner) FindParked(ctx context.Context, cause WaitsFor, after string) 
 		return nil, false, fmt.Errorf("looking for events that wait for a %s: %w", cause, err)
 	}
 	return groups, len(groups) == maxParked, nil
+}
+
+// ScanDuration returns how long the statements of the last Scan, and of the calls of FindParked since then, have run. The time that they have
+// waited for a connection or for a locked table does not count.
+func (s *Scanner) ScanDuration() time.Duration { return time.Duration(s.scanDuration.Load()) }
+
+// querySlowly is like query for a statement of a scan. Such statements together get only half of the connections.
+func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+	ctx, cancel := context.WithTimeout(ctx, maxScanTimeout)
+	defer cancel()
+	return retryWhileLocked(ctx, func() error {
+		if err := s.db.slowConns.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer s.db.slowConns.Release(1)
+		ctx, cancel := context.WithTimeout(ctx, s.scanTimeout)
+		defer cancel()
+		took, err := s.queryTimed(ctx, text, args, read)
+		if !isLockTimeout(err) {
+			s.scanDuration.Add(int64(took))
+		}
+		return err
+	})
 }

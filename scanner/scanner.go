@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -26,8 +27,8 @@ type Options struct {
 	ContinueAfterDead bool          // whether a DEAD event lets the later ones of its ordering key pass
 }
 
-// Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Prune. Any goroutine may
-// call the other methods. The Scanner starts no goroutine.
+// Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Scan or FindParked, and
+// for Prune. Any goroutine may call the other methods. The Scanner starts no goroutine.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements
@@ -40,12 +41,24 @@ type Scanner struct {
 	claimTimeout time.Duration // of the next claim
 	pruner       pruner
 	maxCounted   int // the gauges count up to this many events in each state, and estimate the rest
+
+	scanDuration   atomic.Int64  // in nanoseconds; see ScanDuration
+	scanTimeout    time.Duration // of each statement of the current scan
+	minScanTimeout time.Duration // lower limit of scanTimeout
 }
 
 // New returns a Scanner for an outbox of db.
 func New(db *Database, opts Options) *Scanner {
 	statements := sql.ForRelay(opts.Schema)
-	s := &Scanner{db: db, opts: opts, statements: statements, claimTimeout: statementTimeout, maxCounted: 20_000}
+	s := &Scanner{
+		db:             db,
+		opts:           opts,
+		statements:     statements,
+		claimTimeout:   statementTimeout,
+		scanTimeout:    statementTimeout,
+		minScanTimeout: statementTimeout,
+		maxCounted:     20_000,
+	}
 	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
 	return s
 }
