@@ -9,8 +9,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// trialInterval is the time between two trials of events that RabbitMQ rejects. Each trial repeats a message in the queues that work.
-const trialInterval = time.Second
+const (
+	// trialInterval is the time between two trials of events that RabbitMQ rejects. Each trial repeats a message in the queues that work.
+	trialInterval = time.Second
+	// maxGates limits the memory for gates. The events of further types wait in the table, until a scan gives their type a turn.
+	maxGates = 1000
+)
 
 // gates lets events that wait in the table go on, separately for each event type (docs/design.md, "Gates").
 type gates struct {
@@ -24,15 +28,18 @@ type gateID struct {
 	eventType string
 }
 
-// gate is the state of a type whose events wait. Claims go through them in the order of their sequence numbers, and then begin again. So
-// one event that is always rejected does not get all trials.
+// gate is the state of a type whose events wait. In a pass, claims go through these events in the order of their sequence numbers, so that one
+// that is always rejected does not get all trials. A pass leaves out events that were inserted after it began. Otherwise it would never end
+// while more than one event a second is rejected, and the events that it has passed would get no other trial.
 type gate struct {
 	next     int64 // sequence number at which the next claim searches; 0 if no event waits
+	passEnd  int64 // highest sequence number that belongs to this pass; 0 before its first claim
 	nextPass int64 // lowest sequence number of the events that wait below next; 0 if there is none
-	inFlight int   // number of its events
+	inFlight int   // number of events from this gate that are in flight
 
 	admitted    int       // number of events that may be claimed now; not for a resume, which admits all
 	nextTrialAt time.Time // when one is admitted, if none is in flight
+	wasSearched bool      // whether a claim has searched for its events
 	isSilent    bool      // whether a confirm has timed out, so that new events have to wait here, too
 }
 
@@ -77,13 +84,38 @@ func (gs *gates) get(id gateID) *gate {
 	return gs.byID[id]
 }
 
-// add records that an event waits in the table.
+// hasRoomFor reports whether a gate exists or may be created.
+func (gs *gates) hasRoomFor(id gateID) bool { return gs.byID[id] != nil || len(gs.byID) < maxGates }
+
+// add records that an event waits in the table, unless there is no room for its gate.
 func (gs *gates) add(id gateID, sequence int64) {
-	switch g := gs.get(id); {
+	if gs.hasRoomFor(id) {
+		gs.get(id).add(sequence)
+	}
+}
+
+func (g *gate) add(sequence int64) {
+	switch {
 	case g.next == 0:
 		g.next = sequence
 	case sequence < g.next:
 		g.nextPass = min(cmp.Or(g.nextPass, sequence), sequence)
+	}
+}
+
+// addScanned records the event types that a scan has found waiting for cause. If isPartial is true, there are too many types for one scan. They
+// then take turns: those of this scan replace the gates that have had a trial and are still closed.
+func (gs *gates) addScanned(cause scanner.WaitsFor, types []scanner.Parked, isPartial bool) {
+	if isPartial {
+		maps.DeleteFunc(gs.byID, func(id gateID, g *gate) bool {
+			return id.cause == cause && g.inFlight == 0 && (gs.isPaused(id.eventType) || g.wasSearched && g.admitted <= 0)
+		})
+	}
+	for _, first := range types {
+		// The limit is higher than that of add, because up to maxGates may have had no trial yet.
+		if id := (gateID{cause, first.Name}); gs.byID[id] != nil || len(gs.byID) < 2*maxGates {
+			gs.get(id).add(first.Sequence)
+		}
 	}
 }
 
@@ -96,18 +128,22 @@ func (gs *gates) count(f *flight, sign int) {
 
 // recordOutcome opens or closes the gate of an event's type. Each event from the gate that RabbitMQ takes admits two more.
 func (gs *gates) recordOutcome(f *flight) {
+	id := gateID{scanner.ForDestination, f.Type}
 	wasAdmitted := f.WaitedFor == scanner.ForDestination
-	if !wasAdmitted && !f.outcome.TimedOut {
+	if !wasAdmitted && !f.outcome.TimedOut || !gs.hasRoomFor(id) {
 		return
 	}
-	g := gs.get(gateID{scanner.ForDestination, f.Type})
+	g := gs.get(id)
 	switch f.outcome.Verdict {
 	case event.Unsent, event.Unknown:
-		g.admitted, g.isSilent = 0, g.isSilent || f.outcome.TimedOut
+		g.admitted = 0
+		g.isSilent = g.isSilent || f.outcome.TimedOut
 	case event.Nacked:
-		g.admitted, g.isSilent = 0, false
+		g.admitted = 0
+		g.isSilent = false
 	default: // if the queue or the exchange was deleted, there is nothing to wait for either
-		g.admitted, g.isSilent = g.admitted+2, false
+		g.admitted += 2
+		g.isSilent = false
 	}
 }
 
@@ -124,7 +160,8 @@ func (gs *gates) search(now time.Time, limit int) scanner.Search {
 		if id.cause == scanner.ForResume {
 			g.admitted = limit
 		} else if g.inFlight == 0 && !now.Before(g.nextTrialAt) {
-			g.admitted, g.nextTrialAt = max(g.admitted, 1), now.Add(trialInterval)
+			g.admitted = max(g.admitted, 1)
+			g.nextTrialAt = now.Add(trialInterval)
 		}
 		if count := min(g.admitted, limit); count > 0 {
 			search = append(search, scanner.GateRange{Cause: id.cause, Type: id.eventType, Start: g.next, Count: count})
@@ -143,7 +180,8 @@ func (gs *gates) searched(search scanner.GateSearch, claim *scanner.Claim) {
 	pass := func(id gateID, sequence int64) {
 		if g := gs.byID[id]; g != nil {
 			found[id]++
-			g.next, g.admitted = max(g.next, sequence+1), g.admitted-1
+			g.next = max(g.next, sequence+1)
+			g.admitted--
 		}
 	}
 	for i := range claim.Events {
@@ -153,9 +191,22 @@ func (gs *gates) searched(search scanner.GateSearch, claim *scanner.Claim) {
 		pass(gateID{e.WaitsFor, e.Type}, e.Sequence)
 	}
 	for _, r := range search {
-		if id := (gateID{r.Cause, r.Type}); found[id] < r.Count && !claim.MoreWaiting {
-			g := gs.byID[id]
-			g.next, g.nextPass = g.nextPass, 0
+		id := gateID{r.Cause, r.Type}
+		g := gs.byID[id]
+		g.wasSearched = true
+		g.passEnd = cmp.Or(g.passEnd, claim.LastSequence)
+		switch {
+		case found[id] < r.Count && !claim.MoreWaiting: // no event waits from next on
+			g.beginPass(g.nextPass)
+		case g.next > g.passEnd:
+			g.beginPass(cmp.Or(g.nextPass, g.next))
 		}
 	}
+}
+
+// beginPass begins a pass at a sequence number; 0 means that no event waits.
+func (g *gate) beginPass(start int64) {
+	g.next = start
+	g.passEnd = 0
+	g.nextPass = 0
 }

@@ -55,6 +55,8 @@ type Claim struct {
 	Events  []Claimed   // in the order of their sequence numbers
 	Skipped []Candidate // events that were locked, that a trigger has kept unchanged, or that were only listed
 
+	LastSequence int64 // the last sequence number that an event of the outbox has got
+
 	MoreNew     bool // whether new events did not fit the limits
 	MoreWaiting bool // whether events of the Search did not fit the limits
 }
@@ -117,6 +119,7 @@ func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, er
 		return Claim{}, fmt.Errorf("claiming events: %w", err)
 	}
 	claim.State = seen.state()
+	claim.LastSequence = seen.lastSequence
 	for _, e := range unclaimed {
 		switch {
 		case e.Fits:
