@@ -54,7 +54,6 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	defer t.opts.Budget.add(-r.MaxBytes)
 	_, byID := r.Search.(scanner.IDSearch)
 
-	t.promise(ownerTimeout) // in case the statement is slow
 	claim, err := t.table.Claim(ctx, &t.frontier, r)
 	switch {
 	case !scanner.IsRefusal(err):
@@ -67,9 +66,6 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	}
 	if err != nil {
 		return false, err
-	}
-	if len(claim.Events) == 0 {
-		t.promise(r.ValidFor)
 	}
 	// Too many skipped events end one term after another. That is logged as one outage, so it must not end with each claim.
 	if isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew; !isSkipping {
@@ -86,35 +82,49 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	return true, nil
 }
 
+// searches contains a function for each kind of waiting events. Each returns a search for at most limit of them, or nil if none is due.
+var searches = [...]func(t *term, limit int) scanner.Search{
+	func(t *term, limit int) scanner.Search { return t.skipped.search(t.now, limit) },
+	(*term).searchHeld,
+	(*term).searchGates,
+	func(t *term, limit int) scanner.Search { return t.searchLane(scanner.ForTime, limit) },
+	func(t *term, limit int) scanner.Search { return t.searchLane(scanner.ForSchedule, limit) },
+	func(t *term, limit int) scanner.Search { return t.searchLane(scanner.ForCapacity, limit) },
+}
+
 // nextSearch returns a search for at most limit waiting events, or nil if none is due. The kinds of waiting events take turns.
 func (t *term) nextSearch(limit int) scanner.Search {
 	if t.gates.isPaused("") {
 		return nil
 	}
 	limit = min(limit, waitingClaimSize)
-	mayTakeMore := len(t.skipped.events) < maxSkipped
-	lowPriority := min(limit, t.roomForLowPriority())
-	for range len(scanner.Lanes) + 3 {
-		t.searchKind = (t.searchKind + 1) % (len(scanner.Lanes) + 3)
-		var search scanner.Search
-		switch lane := t.searchKind - 3; {
-		case t.searchKind == 0:
-			search = t.skipped.search(t.now, limit)
-		case !mayTakeMore:
-		case t.searchKind == 1:
-			search = t.keys.search(min(limit, t.roomForHeld()))
-		case t.searchKind == 2:
-			search = t.gates.search(t.now, lowPriority)
-		default:
-			if at, ok := t.dueAt[scanner.Lanes[lane]]; ok && !t.now.Before(at) && lowPriority > 0 {
-				search = scanner.LaneSearch{Lane: scanner.Lanes[lane], Count: lowPriority}
-			}
-		}
-		if search != nil {
+	if len(t.skipped.events) >= maxSkipped { // any other search might find more events to skip
+		return t.skipped.search(t.now, limit)
+	}
+	for range searches {
+		t.lastSearch = (t.lastSearch + 1) % len(searches)
+		if search := searches[t.lastSearch](t, limit); search != nil {
 			return search
 		}
 	}
 	return nil
+}
+
+func (t *term) searchHeld(limit int) scanner.Search {
+	return t.keys.search(min(limit, t.roomForHeld()))
+}
+
+func (t *term) searchGates(limit int) scanner.Search {
+	return t.gates.search(t.now, min(limit, t.roomForLowPriority()))
+}
+
+func (t *term) searchLane(lane scanner.WaitsFor, limit int) scanner.Search {
+	dueAt, hasEvents := t.dueAt[lane]
+	count := min(limit, t.roomForLowPriority())
+	if !hasEvents || t.now.Before(dueAt) || count <= 0 {
+		return nil
+	}
+	return scanner.LaneSearch{Lane: lane, Count: count}
 }
 
 // checkReplaced returns an error if an event has the id of one in flight, but is not the same: somebody has deleted and inserted it again,

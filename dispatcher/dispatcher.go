@@ -1,10 +1,12 @@
 // Package dispatcher moves the events of one outbox to RabbitMQ, and decides what becomes of each. It contains neither SQL nor AMQP.
 //
-// One relay owns an outbox, and the others stand by (standby.go). The time for which a relay is the owner is a term. During a term one
-// goroutine runs the loop (term.go), and only it uses the term's state. The loop sends events (send.go), marks them with their outcomes
-// (mark.go), and claims more (claim.go). It keeps the order of each key (keys.go), holds back event types that are paused or that RabbitMQ
-// rejects (gates.go), and retries events that were locked (skipped.go). Three more goroutines scan, prune and show that the owner is alive
-// (background.go), and one for each batch sends it and waits for its confirms.
+// One relay owns an outbox, and the others stand by (standby.go; docs/ownership.md explains the protocol). The time for which a relay is the
+// owner is a term. During a term one goroutine runs the loop (term.go), and only it uses the term's state. The loop sends events (send.go),
+// marks them with their outcomes (mark.go), and claims more (claim.go). It keeps the order of each key (keys.go), holds back event types that
+// are paused or that RabbitMQ rejects (gates.go), and retries events that were locked (skipped.go).
+//
+// Beside the loop, one goroutine writes the heartbeat (heartbeat.go), one scans (scan.go), and one prunes (prune.go). Each batch has a
+// goroutine, too, which sends it and waits for its confirms.
 //
 // If anything unexpected happens, the term ends. The next one begins with empty memory, and claims the unfinished events again.
 package dispatcher
@@ -16,6 +18,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/chans"
@@ -37,10 +41,29 @@ type Broker interface {
 	Publish(ctx context.Context, events []event.Event) Await
 }
 
+// Table is the outbox in PostgreSQL. [scanner.Scanner] implements it, and describes the methods.
+type Table interface {
+	ReadOwner(ctx context.Context) (scanner.Owner, error)
+	TakeOver(ctx context.Context, previous, term scanner.Term, validFor time.Duration) (ok bool, err error)
+	Heartbeat(ctx context.Context, term scanner.Term, validFor time.Duration) error
+	Resign(ctx context.Context, term scanner.Term) (ok bool, err error)
+
+	Claim(ctx context.Context, f *scanner.Frontier, r *scanner.Request) (scanner.Claim, error)
+	Mark(ctx context.Context, term scanner.Term, marks []*scanner.Mark) (unmarked map[uuid.UUID]error, err error)
+
+	Scan(ctx context.Context, args *scanner.CommonArgs) (*scanner.ScanResult, error)
+	FindParked(ctx context.Context, cause scanner.WaitsFor, after string) (groups []scanner.Parked, more bool, err error)
+	ScanDuration() time.Duration
+
+	Prune(ctx context.Context) (result scanner.PruneResult, wait time.Duration, err error)
+	SaveReport(ctx context.Context, report event.Report) error
+}
+
 // Listener says when the outbox may have news.
 type Listener interface {
 	Notified() <-chan struct{}              // receives a value when a writer has committed
-	Requested() <-chan struct{}             // receives a value when an operator has changed something, or another relay has notified
+	Requested() <-chan struct{}             // receives a value when an operator has changed something
+	RelayNotified() <-chan struct{}         // receives a value when another relay has called NotifyOthers
 	ConnectionChanged() <-chan struct{}     // receives a value when notifications begin or cease to arrive
 	NotifyOthers(ctx context.Context) error // notifies the other relays
 	// RoundTrip returns how long the relay's last test notification to itself took, or 0 if none has arrived yet. connected reports whether
@@ -68,7 +91,7 @@ type Options struct {
 // Dispatcher moves the events of one outbox. Run may be called once. Any goroutine may call the other methods.
 type Dispatcher struct {
 	opts     Options
-	table    *scanner.Scanner
+	table    Table
 	broker   Broker
 	listener Listener
 
@@ -82,14 +105,20 @@ type Dispatcher struct {
 }
 
 // New returns a Dispatcher without starting it. If listener is nil, only polling finds events.
-func New(opts Options, table *scanner.Scanner, broker Broker, listener Listener) *Dispatcher {
+func New(opts Options, table Table, broker Broker, listener Listener) *Dispatcher {
 	if listener == nil {
 		listener = noListener{}
 	}
 	d := &Dispatcher{
-		opts: opts, table: table, broker: broker, listener: listener,
-		outage: outage{log: opts.Logger}, eventLog: throttle.Summary{Logger: opts.Logger}, stats: stats.New(),
-		intervalChanged: make(chan struct{}, 1), reportNow: make(chan struct{}, 1),
+		opts:            opts,
+		table:           table,
+		broker:          broker,
+		listener:        listener,
+		outage:          outage{log: opts.Logger},
+		eventLog:        throttle.Summary{Logger: opts.Logger},
+		stats:           stats.New(),
+		intervalChanged: make(chan struct{}, 1),
+		reportNow:       make(chan struct{}, 1),
 	}
 	d.scanInterval.Store(int64(opts.ScanInterval))
 	return d
@@ -153,5 +182,6 @@ type noListener struct{}
 func (noListener) Notified() <-chan struct{}          { return nil }
 func (noListener) Requested() <-chan struct{}         { return nil }
 func (noListener) ConnectionChanged() <-chan struct{} { return nil }
-func (noListener) NotifyOthers(context.Context) error { return nil }
+func (noListener) RelayNotified() <-chan struct{}     { return nil }
+func (noListener) NotifyOthers(context.Context) error { return errors.New("the relay has --wake=none") }
 func (noListener) RoundTrip() (time.Duration, bool)   { return 0, false }

@@ -115,30 +115,54 @@ func (b *fakeBroker) sequences(eventType string) (list []int64) {
 	return slices.Clip(list)
 }
 
-// fakeListener gets only the notifications that a test or another relay sends.
-type fakeListener struct {
-	outbox                       *outbox
-	notified, requested, changed chan struct{}
-	isDown                       atomic.Bool
+// listeners contains the fake listeners of the relays of an outbox.
+type listeners struct {
+	mu  sync.Mutex
+	all []*fakeListener
 }
 
-func (o *outbox) newListener() *fakeListener {
-	l := &fakeListener{outbox: o, notified: make(chan struct{}, 1), requested: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.listeners = append(o.listeners, l)
+func (ls *listeners) newListener() *fakeListener {
+	l := &fakeListener{
+		listeners:     ls,
+		notified:      make(chan struct{}, 1),
+		requested:     make(chan struct{}, 1),
+		relayNotified: make(chan struct{}, 1),
+		changed:       make(chan struct{}, 1),
+	}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.all = append(ls.all, l)
 	return l
+}
+
+// notify calls notify for each listener that is not down.
+func (ls *listeners) notify(notify func(*fakeListener)) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, l := range ls.all {
+		if !l.isDown.Load() {
+			notify(l)
+		}
+	}
+}
+
+// fakeListener gets only the notifications that a test or another relay sends.
+type fakeListener struct {
+	listeners                                   *listeners
+	notified, requested, relayNotified, changed chan struct{}
+	isDown                                      atomic.Bool
 }
 
 func (l *fakeListener) Notified() <-chan struct{}          { return l.notified }
 func (l *fakeListener) Requested() <-chan struct{}         { return l.requested }
+func (l *fakeListener) RelayNotified() <-chan struct{}     { return l.relayNotified }
 func (l *fakeListener) ConnectionChanged() <-chan struct{} { return l.changed }
 func (l *fakeListener) RoundTrip() (time.Duration, bool)   { return time.Millisecond, !l.isDown.Load() }
 
 func (l *fakeListener) NotifyOthers(context.Context) error {
-	l.outbox.notify(func(other *fakeListener) {
+	l.listeners.notify(func(other *fakeListener) {
 		if other != l {
-			chans.Signal(other.requested)
+			chans.Signal(other.relayNotified)
 		}
 	})
 	return nil

@@ -2,12 +2,14 @@ package dispatcher
 
 import (
 	"context"
-	"slices"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 func (o *outbox) awaitSent(n int, eventType string) {
@@ -15,91 +17,144 @@ func (o *outbox) awaitSent(n int, eventType string) {
 	stacktest.Eventually(o.t, "enough events were sent", func() bool { return len(o.broker.sequences(eventType)) >= n })
 }
 
-func TestRejectedEventsAreTriedOneASecond(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.broker.answerType("full", nacked)
-	o.insert(300, "full")
-	began := time.Now()
-	r := o.start()
-	o.awaitSent(303, "full")
-	o.insert(5, "other")
-	o.await(5, "status = 'PUBLISHED'")
-	r.stop()
-	sent := o.broker.sequences("full")
-	slices.Sort(sent)
-	events := len(slices.Compact(slices.Clone(sent)))
-	if trials := len(sent) - 300; events != 300 || trials > int(time.Since(began)/trialInterval) {
-		t.Errorf("%d events were sent, with %d trials in %s", events, trials, time.Since(began))
-	}
-	if n := o.count("waits_for = 'destination' and status = 'PENDING' and attempts = 0"); n != 300 {
-		t.Errorf("%d events wait without a spent attempt, want 300", n)
-	}
-	o.broker.answerType("full", acked)
-	o.start() // finds the gate in the table; at one event a second it would not finish in time
-	o.awaitFinished()
-}
-
-func TestEachAckAdmitsTwoMore(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.insert(100, "full", "waits_for", "'destination'", "waits_on", "'full'")
-	confirms := make(chan struct{}, 100)
-	o.broker.answerWith(func(context.Context, *event.Event) event.Outcome {
-		select {
-		case <-confirms:
-		case <-t.Context().Done():
-		}
-		return acked
-	})
-	r := o.start()
-	for _, step := range []struct{ confirms, sent int }{{0, 1}, {1, 3}, {2, 7}, {4, 15}} {
-		for range step.confirms {
-			confirms <- struct{}{}
-		}
-		o.awaitSent(step.sent, "full")
-		r.awaitIdle(t)
-		if got := len(o.broker.sequences("full")); got != step.sent {
-			t.Fatalf("%d events were sent, want %d", got, step.sent)
-		}
-	}
-}
-
-func TestEventThatIsAlwaysRejectedDoesNotGetAllTrials(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.insert(20, "full", "waits_for", "'destination'", "waits_on", "'full'")
-	o.broker.answerWith(func(_ context.Context, e *event.Event) event.Outcome {
-		if e.Sequence == 1 {
+// rejectIf makes the broker reject the events that meet a condition, and ack all others.
+func (b *fakeBroker) rejectIf(meets func(*event.Event) bool) {
+	b.answerWith(func(_ context.Context, e *event.Event) event.Outcome {
+		if meets(e) {
 			return nacked
 		}
 		return acked
 	})
-	o.start()
-	o.await(19, "status = 'PUBLISHED'")
+}
+
+func TestRejectedEventsWaitInTheTableAtNoAttempt(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.broker.answerType("full", nacked)
+	o.insert(300, "full")
+	r := o.start()
+	o.awaitSent(301, "full")
+	r.stop()
+	if n := o.count("waits_for = 'destination' and status = 'PENDING' and attempts = 0"); n < 299 { // the stop may hand back a trial
+		t.Errorf("%d of 300 events wait without a spent attempt", n)
+	}
 	o.broker.answerType("full", acked)
+	o.start() // finds the gate in the table
 	o.awaitFinished()
 }
 
-func TestSilentGateHoldsNewEventsBack(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	o.broker.answerType("silent", timedOut)
-	o.insert(1, "silent")
-	o.start()
-	o.await(1, "waits_for = 'destination'")
-	sent := len(o.broker.sequences("silent"))
-	confirm := o.broker.delayType(t.Context(), "silent")
-	o.awaitSent(sent+1, "silent")
-	o.insert(300, "silent")
-	o.insert(1, "other")
-	o.await(1, "status = 'PUBLISHED'")
-	o.await(301, "waits_for = 'destination'")
-	if n := o.count("status = 'PUBLISHING'"); n > 1 {
-		t.Errorf("%d events are in flight, want one trial", n)
+func TestRejectedEventsAreTriedOneASecond(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay")
+		r.broker.answerType("full", nacked)
+		s.insert(300, "full")
+		s.trickle("other", 500*time.Millisecond, time.Minute+500*time.Millisecond)
+		if trials, waiting := len(r.broker.sequences("full"))-300, s.count(isUnpublished); trials != 60 || waiting != 300 {
+			t.Errorf("%d trials in a minute, and %d events wait; want 60 and 300", trials, waiting)
+		}
+		r.broker.answerType("full", acked)
+		s.wantPublishedAfter(trialInterval)
+	})
+}
+
+func TestEachAckAdmitsTwoMore(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		const confirmTime = 10 * time.Second
+		r := s.start("relay")
+		r.broker.answerType("full", nacked)
+		s.insert(100, "full")
+		time.Sleep(trialInterval / 2)
+		r.broker.answerWith(func(ctx context.Context, e *event.Event) event.Outcome {
+			chans.Sleep(ctx, time.Until(e.ClaimedAt.Add(confirmTime)), nil)
+			return acked
+		})
+		time.Sleep(trialInterval)
+		for _, want := range []int{1, 3, 7, 15} {
+			if got := len(r.broker.sequences("full")) - 100; got != want {
+				t.Fatalf("%d events were admitted, want %d", got, want)
+			}
+			time.Sleep(confirmTime)
+		}
+	})
+}
+
+func TestEventThatIsAlwaysRejectedDoesNotGetAllTrials(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay")
+		r.broker.answerType("full", nacked)
+		s.insert(20, "full")
+		time.Sleep(trialInterval / 2)
+		r.broker.rejectIf(func(e *event.Event) bool { return e.Sequence == 1 })
+		time.Sleep(2 * trialInterval)
+		if n := s.count(isUnpublished); n != 1 {
+			t.Errorf("%d events wait after two trials, want 1", n)
+		}
+	})
+}
+
+// One type goes to two queues. One stays full, and gets more events than there are trials. The other has rejected the first event.
+func TestEventGetsItsTurnWhileOthersPileUpAtItsGate(t *testing.T) {
+	for _, recoversAfter := range []time.Duration{2 * time.Second, 10 * time.Second, 30 * time.Second} {
+		simulate(t, func(s *simulation) {
+			const pause = time.Second / 3
+			r := s.start("relay")
+			r.broker.answerType("shared", nacked)
+			s.trickle("shared", pause, recoversAfter)
+			r.broker.rejectIf(func(e *event.Event) bool { return e.Sequence > 1 })
+			waiting := s.count(isUnpublished)
+			s.trickle("shared", pause, time.Duration(waiting+2)*trialInterval)
+			if s.count(func(row *fakeRow) bool { return !isUnpublished(row) }) != 1 {
+				t.Errorf("the first event still waits after a trial for each of %d events", waiting)
+			}
+		})
 	}
-	confirm()
-	o.awaitFinished()
+}
+
+func TestSilentGateHoldsNewEventsBack(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay")
+		r.broker.answerType("silent", timedOut)
+		s.insert(1, "silent")
+		time.Sleep(trialInterval / 2)
+		confirm := r.broker.delayType(s.t.Context(), "silent")
+		s.insert(300, "silent")
+		s.insert(1, "other")
+		time.Sleep(time.Minute)
+		if sent, waiting := len(r.broker.sequences("silent")), s.count(isUnpublished); sent != 2 || waiting != 301 {
+			t.Errorf("%d events were sent, and %d wait; want the first, one trial, and 301", sent, waiting)
+		}
+		confirm()
+		s.wantPublishedAfter(time.Second)
+	})
+}
+
+func TestTypesTakeTurnsIfThereAreMoreThanGates(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		const types, scanInterval = 2*maxGates + 500, 2 * time.Second
+		r := s.start("relay", scanEvery(scanInterval), func(s *settings) { s.BatchSize = 500 })
+		r.broker.rejectIf(func(e *event.Event) bool { return e.Sequence%10 > 0 })
+		for i := range types {
+			s.insertWaiting(1, fmt.Sprintf("type %04d", i), scanner.ForDestination, 0)
+		}
+		time.Sleep(4 * scanInterval)
+		if n := s.count(isUnpublished); n != types/10*9 {
+			t.Errorf("%d events wait, want only the %d that are rejected", n, types/10*9)
+		}
+		r.broker.answerType("", acked)
+		s.wantPublishedAfter(4 * scanInterval)
+	})
+}
+
+func TestNumberOfGatesIsLimited(t *testing.T) {
+	gs := gates{byID: map[gateID]*gate{}}
+	for i := range int64(3 * maxGates) {
+		gs.add(gateID{scanner.ForDestination, fmt.Sprint("rejected ", i)}, i)
+		gs.recordOutcome(&flight{Claimed: scanner.Claimed{Event: event.Event{Type: fmt.Sprint("silent ", i)}}, outcome: timedOut})
+		gs.addScanned(scanner.ForDestination, []scanner.Parked{{Name: fmt.Sprint("scanned ", i), Sequence: i}}, false)
+	}
+	if len(gs.byID) > 2*maxGates {
+		t.Errorf("%d gates", len(gs.byID))
+	}
 }
 
 func TestRedeliveredEventsPassTheGate(t *testing.T) {

@@ -3,6 +3,7 @@ package dispatcher
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -31,9 +32,7 @@ type outbox struct {
 	pool   *pgxpool.Pool
 	broker *fakeBroker
 	log    stacktest.Buffer
-
-	mu        sync.Mutex
-	listeners []*fakeListener
+	listeners
 }
 
 func newOutbox(t *testing.T) *outbox {
@@ -122,14 +121,6 @@ func (o *outbox) operate(statement string, args ...any) {
 	o.notify(func(l *fakeListener) { chans.Signal(l.requested) })
 }
 
-func (o *outbox) notify(notify func(*fakeListener)) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, l := range o.listeners {
-		notify(l)
-	}
-}
-
 // count returns the number of events that meet a condition.
 func (o *outbox) count(condition string) (n int) {
 	o.t.Helper()
@@ -161,14 +152,11 @@ type relay struct {
 	*Dispatcher
 	fake       *fakeListener
 	statements atomic.Int64 // without the heartbeats
-	heartbeats atomic.Int64 // a relay whose window is full needs two a second
 	stop       func() (unmarked int)
 }
 
 func (r *relay) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
-	if strings.Contains(query.SQL, "setval") && !strings.Contains(query.SQL, "events") {
-		r.heartbeats.Add(1)
-	} else {
+	if !strings.Contains(query.SQL, "setval") {
 		r.statements.Add(1)
 	}
 	return ctx
@@ -183,16 +171,22 @@ type settings struct {
 	listener Listener
 }
 
-// start starts a relay. By default it scans only once, so that a test fails if it needs a scan. Its window has room for 200 events.
-func (o *outbox) start(changes ...func(*settings)) *relay {
-	o.t.Helper()
+// defaultOptions returns the options of a relay that scans only once, so that a test fails if it needs a scan. Its window has room for 200
+// events.
+func defaultOptions(log io.Writer) Options {
 	registry := prometheus.NewRegistry()
-	r := &relay{fake: o.newListener()}
-	s := settings{lease: time.Hour, listener: r.fake, Options: Options{
+	return Options{
 		ScanInterval: time.Hour, BatchSize: 50, Grace: time.Minute, Budget: NewBudget(64 << 20), CheckSetup: func() {},
 		Policy: Policy{MaxAttempts: 3, BackoffBase: 5 * time.Millisecond, BackoffMax: time.Hour, Unroutable: RetryUnroutable},
-		Logger: slog.New(slog.NewTextHandler(&o.log, nil)), Metrics: NewMetrics(registry, NewHistograms(registry)),
-	}}
+		Logger: slog.New(slog.NewTextHandler(log, nil)), Metrics: NewMetrics(registry, NewHistograms(registry)),
+	}
+}
+
+// start starts a relay with defaultOptions.
+func (o *outbox) start(changes ...func(*settings)) *relay {
+	o.t.Helper()
+	r := &relay{fake: o.newListener()}
+	s := settings{Options: defaultOptions(&o.log), lease: time.Hour, listener: r.fake}
 	for _, change := range changes {
 		change(&s)
 	}

@@ -49,6 +49,12 @@ func (o *outage) end() {
 	}
 }
 
+// duration returns how long the outage has lasted, or 0 if there is none. Any goroutine may call it.
+func (o *outage) duration() time.Duration {
+	downFor, _ := o.throttle.Age()
+	return downFor
+}
+
 // err returns the last error during an outage, and otherwise nil. Any goroutine may call it.
 func (o *outage) err() error {
 	if err := o.lastErr.Load(); err != nil {

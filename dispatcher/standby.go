@@ -9,74 +9,137 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-const (
-	// ownerTimeout is how long an owner that has work may be silent before a standby replaces it.
-	ownerTimeout = 2 * time.Second
-	// heartbeatInterval is how often such an owner shows that it is alive, and how often a standby looks.
-	heartbeatInterval = ownerTimeout / 4
-)
+// answerTimeout is how long a standby waits for a heartbeat after it has asked for one.
+const answerTimeout = ownerTimeout / 2
 
-// standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first.
-//
-// Each heartbeat says when the next one is due: soon while the owner is busy, otherwise after its next scan. A standby takes over if that
-// time has passed. After a notification, and if isStart is true, the owner also owes a heartbeat. The standby then reads the heartbeat, and
-// takes over if it stays unchanged for ownerTimeout from that read on.
+// standby is the state of a relay that waits for the outbox. docs/ownership.md explains when it takes over.
+type standby struct {
+	*Dispatcher
+	id    scanner.Term  // the term that this relay would begin
+	owner scanner.Owner // as of the last look; zero before the first one, and after an error
+
+	hasNews   bool // whether the outbox may have got work since the last look
+	hasFailed bool // whether a look has failed
+
+	// The heartbeat of an idle owner is valid for long, and does not show whether the owner will take new work. So after news the standby
+	// expects another heartbeat.
+	expectedSince time.Time // zero if it expects none
+	askedAt       time.Time // when it has asked the owner for that heartbeat; zero if it has not
+}
+
+// standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first. isStart is true for a relay that
+// has just started, and so has not seen the notifications of events that may wait.
 func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) bool {
-	var last scanner.Owner
-	var owedSince time.Time // zero if the owner owes nothing but its promise
-	for hasNews := isStart; d.awaitBroker(ctx); {
-		lookedAt := time.Now()
-		owner, err := d.table.ReadOwner(ctx)
-		if err != nil || owner.Heartbeat != last.Heartbeat { // after an error the owner may have the same trouble
-			owedSince = time.Time{}
-		}
-		if err == nil && hasNews && owedSince.IsZero() {
-			owedSince = time.Now()
-		}
-		isSilent := !owedSince.IsZero() && lookedAt.Sub(owedSince) >= ownerTimeout
-		if err == nil && (owner.Term == 0 || owner.Term.IsOfSameRelay(id) || owner.ValidForSeconds < 0 || isSilent) {
-			var ok bool
-			if ok, err = d.takeOver(ctx, owner, id); ok {
-				return true
-			}
-		}
-		if err != nil {
+	s := &standby{Dispatcher: d, id: id, hasNews: isStart}
+	for d.awaitBroker(ctx) {
+		isOwner, err := s.look(ctx)
+		switch {
+		case isOwner:
+			return true
+		case err != nil:
+			// Notifications may have been lost. The owner may have had the same trouble, so its time begins again.
+			s = &standby{Dispatcher: d, id: id, hasNews: true, hasFailed: true}
 			d.outage.wait(ctx, err)
-			last, hasNews = scanner.Owner{}, true // notifications may have been lost
-			continue
+		default:
+			d.outage.end()
+			s.awaitNextLook(ctx)
 		}
-		d.outage.end()
-		if owner.Instance != last.Instance && owner.Term != 0 {
-			d.opts.Logger.Info("standing by: another relay owns the outbox", "owner", owner.Instance)
-		}
-		// Wake an owner that has got no notification. But do not answer a notification, or two standbys would answer each other for ever.
-		if !owedSince.IsZero() && (last.Term == 0 || !hasNews && lookedAt.Sub(owedSince) >= ownerTimeout/2) {
-			d.notifyOthers(ctx)
-		}
-		last = owner
-		hasNews = d.awaitNextLook(ctx, owner, !owedSince.IsZero())
 	}
 	return false
 }
 
-// awaitNextLook waits until a standby has to look at the owner again. It reports whether a notification has come, or may have been lost.
-func (d *Dispatcher) awaitNextLook(ctx context.Context, owner scanner.Owner, isOwed bool) (hasNews bool) {
-	wait, notified := min(event.ToDuration(owner.ValidForSeconds), d.ScanInterval()), d.listener.Notified()
-	if isOwed || wait <= 0 {
-		wait, notified = heartbeatInterval, nil
+// look reads the owner and its heartbeat, and takes over if it may. It reports whether this relay owns the outbox now.
+func (s *standby) look(ctx context.Context) (isOwner bool, err error) {
+	lookedAt := time.Now() // before the statement, so that a slow answer does not count against the owner
+	owner, err := s.table.ReadOwner(ctx)
+	if err != nil {
+		return false, err
+	}
+	previous := s.owner
+	s.owner = owner
+	s.updateExpectation(owner.Heartbeat != previous.Heartbeat)
+
+	if s.mayTakeOver(lookedAt) {
+		if isOwner, err = s.takeOver(ctx); isOwner || err != nil {
+			return isOwner, err
+		}
+	}
+	if owner.Term != 0 && owner.Instance != previous.Instance {
+		s.opts.Logger.Info("standing by: another relay owns the outbox", "owner", owner.Instance)
+	}
+	// The owner usually gets the same notifications, and then writes a heartbeat unasked. It does not know that a standby has just come.
+	isFirstLook := previous.Term == 0
+	if s.expectsHeartbeat() && s.askedAt.IsZero() && (isFirstLook || lookedAt.Sub(s.expectedSince) >= ownerTimeout-answerTimeout) {
+		if s.notifyOthers(ctx) {
+			s.askedAt = time.Now()
+		}
+	}
+	return false, nil
+}
+
+// updateExpectation is called after each look. A heartbeat that this look has seen may be older than the news, so it does not count for them.
+func (s *standby) updateExpectation(hasNewHeartbeat bool) {
+	if hasNewHeartbeat {
+		s.expectedSince = time.Time{}
+		s.askedAt = time.Time{}
+	}
+	if s.hasNews && !s.expectsHeartbeat() {
+		s.expectedSince = time.Now()
+	}
+	s.hasNews = false
+}
+
+func (s *standby) expectsHeartbeat() bool { return !s.expectedSince.IsZero() }
+
+// mayTakeOver reports whether the outbox was free at the time of a look, or its owner has to be replaced.
+func (s *standby) mayTakeOver(lookedAt time.Time) bool {
+	isFree := s.owner.Term == 0 || s.owner.Term.IsOfSameRelay(s.id)
+	hasExpired := s.owner.ValidForSeconds < 0
+	isUnanswered := !s.askedAt.IsZero() && lookedAt.Sub(s.askedAt) >= answerTimeout && lookedAt.Sub(s.expectedSince) >= ownerTimeout
+	return isFree || hasExpired || isUnanswered
+}
+
+// takeOver tries to replace the owner, which may be this relay in its last term, or none.
+func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
+	isRenewal := s.owner.Term.IsOfSameRelay(s.id)
+	// If a claim has failed while the other statements work, the new term belongs to the same failure. Otherwise it gets the full time.
+	isSameFailure := isRenewal && !s.hasFailed
+	validFor := ownerTimeout
+	if isSameFailure {
+		validFor = s.validityWhileFailing()
+	}
+	if ok, err = s.table.TakeOver(ctx, s.owner.Term, s.id, validFor); !ok {
+		return false, err
+	}
+	if !isSameFailure {
+		s.outage.end()
+	}
+	if !isRenewal {
+		s.opts.Logger.Info("this relay owns the outbox", "previous_owner", cmp.Or(s.owner.Instance, "none"))
+	}
+	return true, nil
+}
+
+// awaitNextLook waits until the standby has to look at the owner again.
+func (s *standby) awaitNextLook(ctx context.Context) {
+	wait := min(event.ToDuration(s.owner.ValidForSeconds), s.ScanInterval())
+	notified := s.listener.Notified()
+	if s.expectsHeartbeat() || wait <= 0 {
+		wait = heartbeatInterval
+		notified = nil // so that a stream of events does not cause a look for each
 	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(wait):
-	case <-d.intervalChanged:
-	case <-d.listener.ConnectionChanged():
-		return true
-	case <-d.listener.Requested(): // the owner may have given up the outbox
-		return true
+	case <-s.intervalChanged:
+	case <-s.listener.RelayNotified(): // the owner may have given up the outbox
+	case <-s.listener.ConnectionChanged(): // notifications may have been lost
+		s.hasNews = true
+	case <-s.listener.Requested():
+		s.hasNews = true
 	case <-notified:
-		return true
+		s.hasNews = true
 	}
-	return false
 }
 
 // awaitBroker waits until events can be published, because a relay without RabbitMQ must not own the outbox. It returns false if ctx is done.
@@ -88,16 +151,7 @@ func (d *Dispatcher) awaitBroker(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// takeOver tries to replace an owner, which may be this relay in its last term, or none.
-func (d *Dispatcher) takeOver(ctx context.Context, previous scanner.Owner, id scanner.Term) (ok bool, err error) {
-	ok, err = d.table.TakeOver(ctx, previous.Term, id, ownerTimeout)
-	if ok && !previous.Term.IsOfSameRelay(id) {
-		d.opts.Logger.Info("this relay owns the outbox", "previous_owner", cmp.Or(previous.Instance, "none"))
-	}
-	return ok, err
-}
-
-// resign gives up the outbox, and tells the standbys. If that fails, they notice that this relay is silent.
+// resign gives up the outbox, and tells the standbys. If that fails, they take over when the last heartbeat has expired.
 func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 	defer cancel()
@@ -107,10 +161,13 @@ func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 	}
 }
 
-func (d *Dispatcher) notifyOthers(ctx context.Context) {
+// notifyOthers makes the owner write a heartbeat, and the standbys look at the owner. It reports whether the notification was sent.
+func (d *Dispatcher) notifyOthers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 	defer cancel()
-	if err := d.listener.NotifyOthers(ctx); err != nil {
+	err := d.listener.NotifyOthers(ctx)
+	if err != nil {
 		d.opts.Logger.Debug("other relays not notified", "error", err)
 	}
+	return err == nil
 }

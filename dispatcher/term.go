@@ -29,48 +29,68 @@ type term struct {
 	lastSent chan struct{} // closed when the last batch is sent
 	outcomes chan *batch
 	decided  []*flight // events that the loop marks next
-	markAt   time.Time // when it has to; zero if there are none
+	markAt   time.Time // when the loop has to mark the decided events; zero if there are none
 
 	frontier   scanner.Frontier
 	claimSize  int                            // maximum number of events in the next claim
 	dueAt      map[scanner.WaitsFor]time.Time // when the next event of each lane is due
-	searchKind int                            // which search for waiting events is next
+	lastSearch int                            // index in searches of the one that had the last turn
 	keys       keys
 	gates      gates
 	skipped    skipped
 
 	wakeUp       wakeUp
-	heartbeat    *time.Timer // fires when a sign of life is due
-	scans        chan scanner.CommonArgs
-	scanParts    chan scanPart
+	scans        scans
+	heartbeat    *heartbeat
 	brokerLostAt time.Time // when the loop noticed that RabbitMQ is not available; zero while it is
 }
 
-// runTerm moves events until ctx is done or something unexpected happens, and returns the reason. Before it returns, it marks the events in
-// flight. unmarked is the number of those for which graceCtx has ended first.
-func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, reason Reason) (unmarked int, err error) {
+func (d *Dispatcher) newTerm(id scanner.Term, reason Reason) *term {
 	t := &term{
-		Dispatcher: d, id: id, inFlight: map[uuid.UUID]*flight{}, outcomes: make(chan *batch), lastSent: make(chan struct{}),
-		claimSize: min(firstClaimSize, d.opts.BatchSize),
-		keys:      newKeys(), gates: gates{byID: map[gateID]*gate{}}, skipped: skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
-		wakeUp: wakeUp{reason: reason}, heartbeat: time.NewTimer(heartbeatInterval),
-		scans: make(chan scanner.CommonArgs, 1), scanParts: make(chan scanPart),
+		Dispatcher: d,
+		id:         id,
+		inFlight:   map[uuid.UUID]*flight{},
+		lastSent:   make(chan struct{}),
+		outcomes:   make(chan *batch),
+		claimSize:  min(firstClaimSize, d.opts.BatchSize),
+		keys:       newKeys(),
+		gates:      gates{byID: map[gateID]*gate{}},
+		skipped:    skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},
+		wakeUp:     wakeUp{reason: reason},
+		scans:      scans{requests: make(chan scanner.CommonArgs, 1), parts: make(chan scanPart)},
+		heartbeat:  &heartbeat{soon: make(chan struct{}, 1)},
 	}
 	close(t.lastSent)
+	return t
+}
+
+// runTerm moves events until ctx is done or something unexpected happens, and returns the reason. Before it returns, it marks the events in
+// flight. unmarked is the number of those for which the time has run out.
+func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, reason Reason) (unmarked int, err error) {
+	t := d.newTerm(id, reason)
 	d.opts.CheckSetup()
 
 	// Each context outlasts the one before it: first the relay stops sending, then waiting for confirms, then marking.
-	sendCtx, stopSending := context.WithCancel(ctx)
+	sendCtx, stopSending := context.WithCancelCause(ctx)
 	confirmCtx, stopWaiting := withGrace(ctx, d.opts.Grace*3/4)
 	markCtx, stopMarking := context.WithCancel(graceCtx)
+
 	var background sync.WaitGroup
-	background.Go(func() { d.scanOnRequest(sendCtx, t.scans, t.scanParts) })
+	worker := &scanWorker{table: d.table, parts: t.scans.parts, lastType: map[scanner.WaitsFor]string{}}
+	background.Go(func() { worker.run(sendCtx, t.scans.requests) })
 	background.Go(func() { d.prune(sendCtx) })
-	background.Go(func() { d.showLife(markCtx, id, t.heartbeat) })
+	background.Go(func() {
+		if err := d.writeHeartbeats(markCtx, id, t.heartbeat); err != nil {
+			// The term is over. Marks as PUBLISHED are still of use, but if they keep failing, the relay would never stand by.
+			stopSending(err)
+			chans.Sleep(markCtx, d.opts.Grace, nil)
+			stopMarking()
+		}
+	})
 
 	err = t.loop(sendCtx, confirmCtx, markCtx)
 
-	stopSending()
+	stopSending(nil)
 	if ctx.Err() == nil { // wait only briefly for confirms, because a few duplicates are better than delaying the next term
 		defer time.AfterFunc(heartbeatInterval, stopWaiting).Stop()
 	}
@@ -81,30 +101,28 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 	return unmarked, err
 }
 
-// loop sends, marks and claims events until ctx is done or the term has to end.
+// loop sends, marks and claims events until ctx is done or the term has to end. It returns the reason.
 func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		t.now = time.Now()
+		t.updateHeartbeat()
 		t.send(ctx, confirmCtx)
 		if !t.markAt.IsZero() && !t.now.Before(t.markAt) {
 			t.mark(markCtx)
 		}
-		t.requestScan()
-		claimed := false
-		switch {
-		case chans.Received(t.broker.Ready()):
-			t.brokerLostAt = time.Time{}
-			var err error
-			if claimed, err = t.claim(confirmCtx); err != nil {
-				return err
-			}
-		case t.brokerLostAt.IsZero():
-			t.brokerLostAt = t.now
-		case t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout:
-			return errNoBroker
+		if ctx.Err() != nil { // the marks may have taken long
+			break
 		}
+		t.reportMissedNotifications()
+		t.startScan()
+		claimed, err := t.claimIfBrokerIsReady(confirmCtx)
+		if err != nil {
+			return err
+		}
+		t.updateHeartbeat()
+
 		logAt := t.eventLog.Flush()
 		if claimed { // go on at once, but do not ignore scans and operators during a backlog
 			timer.Reset(0)
@@ -115,7 +133,21 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return context.Cause(ctx)
+}
+
+// claimIfBrokerIsReady is like claim while events can be published. It returns errNoBroker if they could not for longer than ownerTimeout.
+func (t *term) claimIfBrokerIsReady(ctx context.Context) (claimed bool, err error) {
+	switch {
+	case chans.Received(t.broker.Ready()):
+		t.brokerLostAt = time.Time{}
+		return t.claim(ctx)
+	case t.brokerLostAt.IsZero():
+		t.brokerLostAt = t.now
+	case t.batches == 0 && t.now.Sub(t.brokerLostAt) > ownerTimeout:
+		return false, errNoBroker
+	}
+	return false, nil
 }
 
 // finish hands back the events that were not sent, waits for the outcomes of the others, and marks them all. It returns the number of
@@ -162,9 +194,10 @@ func (t *term) wait(ctx context.Context, timer *time.Timer) error {
 	case <-brokerIsBack:
 		t.wake(ReasonReconnect)
 	case <-t.intervalChanged:
-		t.wakeUp.nextScanAt = time.Time{}
-	case found := <-t.scanParts:
-		return t.handleScanPart(found)
+		t.scans.nextAt = time.Time{}
+		chans.Signal(t.heartbeat.soon)
+	case part := <-t.scanParts():
+		return t.handleScanPart(part)
 	}
 	t.receiveOutcomes()
 	if chans.Received(t.listener.Notified()) {
@@ -188,7 +221,7 @@ func (t *term) receiveOutcomes() {
 // nextTurnAt returns when the loop has work even if nothing happens. It ignores overdue work, which waits for room or for RabbitMQ, because an
 // outcome or a reconnect wakes the loop. logAt is when the next log line is due.
 func (t *term) nextTurnAt(logAt time.Time) time.Time {
-	next := t.wakeUp.nextScanAt
+	next := t.scans.nextAt
 	consider := func(at time.Time) {
 		if at.After(t.now) && at.Before(next) {
 			next = at
@@ -197,6 +230,7 @@ func (t *term) nextTurnAt(logAt time.Time) time.Time {
 	consider(logAt)
 	consider(t.markAt)
 	consider(t.wakeUp.pollAt)
+	consider(t.wakeUp.busyUntil)
 	consider(t.wakeUp.missedAt)
 	for _, at := range t.dueAt {
 		consider(at)

@@ -35,24 +35,20 @@ const (
 	forever = 100 * 365 * 24 * time.Hour
 	// Without notifications the relay polls. The time between two polls doubles from minPollInterval up to the scan interval, but only up to
 	// maxPollInterval if the listener is down.
-	minPollInterval, maxPollInterval = time.Millisecond, time.Second
+	minPollInterval = time.Millisecond
+	maxPollInterval = time.Second
 	// notificationGrace is how long the relay waits for the notification of an event that a scan has found, before it counts it as missed.
 	notificationGrace = time.Second
 	// missedSubject is the subject of the log lines about that.
 	missedSubject = "notifications"
 )
 
-// wakeUp says when the loop claims new events, and when it scans.
+// wakeUp says when the loop claims new events.
 type wakeUp struct {
 	pollAt       time.Time // when to claim; in the past if there may be news
 	reason       Reason    // why; empty unless something has woken the loop
 	busyUntil    time.Time
 	pollInterval time.Duration
-
-	nextScanAt      time.Time
-	nextFullScanAt  time.Time // scans before this time only claim from the frontier, because the last full scan was slow
-	isScanning      bool
-	isScanRequested bool
 
 	unnotified int       // number of events that were found without a notification, which may still come
 	missedAt   time.Time // when they count as missed; zero if a notification has come since
@@ -67,22 +63,33 @@ func (t *term) wake(reason Reason) {
 	}
 }
 
+// isBusy reports whether a notification has come or events were claimed within the last busyTime.
+func (t *term) isBusy() bool { return t.now.Before(t.wakeUp.busyUntil) }
+
+// isListenerDown reports whether the relay should get notifications, but can't.
+func (t *term) isListenerDown() bool {
+	_, listens := t.listener.RoundTrip()
+	return !listens && t.listener != noListener{}
+}
+
+// handleNotification handles the notification of a writer.
 func (t *term) handleNotification() {
 	t.wake(ReasonNotify)
 	t.wakeUp.busyUntil = time.Now().Add(busyTime)
-	t.wakeUp.unnotified, t.wakeUp.missedAt = 0, time.Time{} // notifications are late, but not lost
+	// If events were found before their notification, it was late, but not lost.
+	t.wakeUp.unnotified = 0
+	t.wakeUp.missedAt = time.Time{}
 	if t.stats.AddNotification() {
 		t.eventLog.Resolve(missedSubject, "notifications arrive again")
 		chans.Signal(t.reportNow)
 	}
 }
 
-// handleRequest handles the notification of an operator, who may have freed held events, or of a standby, which wants a sign of life.
-// The loop becomes busy, so that it gives another sign after all standbys have looked.
+// handleRequest handles the notification of an operator, who may have freed held events.
 func (t *term) handleRequest() {
 	t.wake(ReasonNotify)
 	t.wakeUp.busyUntil = time.Now().Add(busyTime)
-	t.wakeUp.isScanRequested = true
+	t.scans.isRequested = true
 }
 
 // reasonForNew returns the reason for the new events of the next claim, which may run only because other events are due.
@@ -101,110 +108,89 @@ func (t *term) reasonForNew() Reason {
 
 // commonArgs returns the arguments that the next claim or scan has in common.
 func (t *term) commonArgs() scanner.CommonArgs {
-	v := scanner.CommonArgs{Term: t.id, ValidFor: t.ScanInterval() + ownerTimeout, LookAhead: forever, SkippedIDs: t.skipped.ids()}
-	if t.now.Before(t.wakeUp.busyUntil) {
-		v.ValidFor, v.LookAhead = ownerTimeout, busyTime
+	args := scanner.CommonArgs{Term: t.id, LookAhead: forever, SkippedIDs: t.skipped.ids()}
+	if t.isBusy() {
+		args.LookAhead = busyTime
 	}
-	if len(t.inFlight) > 0 { // so that a standby soon takes them over if this relay dies
-		v.ValidFor = ownerTimeout
-	}
-	return v
-}
-
-// promise records that a statement has promised a sign of life within validFor. If no other statement gives it, showLife does so in time.
-func (t *term) promise(validFor time.Duration) {
-	t.heartbeat.Reset(validFor - ownerTimeout + heartbeatInterval)
+	return args
 }
 
 // planNextPoll is called after each claim of new events. newEvents is the number of those that it has taken.
 func (t *term) planNextPoll(claim *scanner.Claim, newEvents int, lookAhead time.Duration) {
 	w := &t.wakeUp
 	_, listens := t.listener.RoundTrip()
-	if listens && (w.reason == ReasonScan || w.reason == "") && newEvents > 0 { // a busy loop finds events without a scan, too
+	wasWoken := w.reason != "" && w.reason != ReasonScan // a busy loop also claims without a reason
+	if listens && !wasWoken && newEvents > 0 {
 		if w.unnotified == 0 {
 			w.missedAt = t.now.Add(notificationGrace)
 		}
 		w.unnotified += newEvents
 	}
-	if len(claim.Events) > 0 {
-		w.busyUntil, w.pollInterval, lookAhead = t.now.Add(busyTime), 0, busyTime
-	}
 	wait := lookAhead
+	if len(claim.Events) > 0 {
+		w.busyUntil = t.now.Add(busyTime)
+		w.pollInterval = 0
+		wait = busyTime
+	}
 	if !listens {
-		w.pollInterval = min(max(2*w.pollInterval, minPollInterval), t.ScanInterval())
-		if t.listener != (noListener{}) {
-			w.pollInterval = min(w.pollInterval, maxPollInterval)
-		}
-		if w.pollInterval < t.ScanInterval() { // otherwise the scans are enough
-			wait = min(wait, w.pollInterval)
-		}
+		wait = min(wait, t.nextPollInterval())
 	}
-	w.pollAt, w.reason = t.now.Add(wait), ""
+	w.pollAt = t.now.Add(wait)
+	w.reason = ""
 	if claim.MoreNew && !t.gates.isPaused("") {
-		w.pollAt, w.reason = time.Time{}, ReasonBacklog
+		w.pollAt = time.Time{}
+		w.reason = ReasonBacklog
 	}
 }
 
-// requestScan starts a scan if one is due, and reports missed notifications.
-func (t *term) requestScan() {
+// nextPollInterval doubles the time between two polls of a relay without notifications, and returns it.
+func (t *term) nextPollInterval() time.Duration {
 	w := &t.wakeUp
-	if w.unnotified > 0 && !t.now.Before(w.missedAt) {
-		t.opts.Metrics.MissedNotifications.Add(float64(w.unnotified))
-		if t.stats.AddMissedNotifications(w.unnotified) {
-			chans.Signal(t.reportNow)
-		}
-		t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
-			throttle.Cause{Subject: missedSubject}, w.unnotified)
-		t.opts.CheckSetup()
-		w.unnotified = 0
+	w.pollInterval = min(max(2*w.pollInterval, minPollInterval), t.ScanInterval())
+	if t.isListenerDown() {
+		w.pollInterval = min(w.pollInterval, maxPollInterval)
 	}
-	isDue := !t.now.Before(w.nextScanAt)
-	if isDue {
-		w.nextScanAt = t.now.Add(t.ScanInterval())
+	if w.pollInterval == t.ScanInterval() { // the scans are enough
+		return forever
 	}
-	switch {
-	case !w.isScanning && (w.isScanRequested || isDue && !t.now.Before(w.nextFullScanAt)):
-		v := t.commonArgs()
-		t.scans <- v
-		t.promise(v.ValidFor)
-		w.isScanning, w.isScanRequested = true, false
-		t.opts.Metrics.Wakeups.WithLabelValues(string(ReasonScan)).Inc()
-	case isDue && !t.now.Before(w.busyUntil):
-		t.wake(ReasonScan)
+	return w.pollInterval
+}
+
+// planPollAfterScan makes the loop claim when the first event that a scan has found is due.
+func (t *term) planPollAfterScan(found *scanner.ScanResult) {
+	if t.isBusy() { // the loop claims soon anyway, and most events that the scan has seen were only on their way
+		return
+	}
+	wait := forever
+	for _, dueIn := range found.DueIn {
+		wait = min(wait, dueIn)
+	}
+	if found.HasNew || !t.gates.hasPauses(found.Pauses) {
+		wait = 0
+	}
+	w := &t.wakeUp
+	pollAt := time.Now().Add(wait)
+	if !pollAt.Before(w.pollAt) {
+		return
+	}
+	w.pollAt = pollAt
+	if wait <= 0 && w.reason == "" {
+		w.reason = ReasonScan
 	}
 }
 
-// handleScanPart lets the next claims take what a scan has found.
-func (t *term) handleScanPart(found scanPart) error {
+// reportMissedNotifications reports the events whose notification has not come within notificationGrace.
+func (t *term) reportMissedNotifications() {
 	w := &t.wakeUp
-	if found.err != nil {
-		return found.err
+	if w.unnotified == 0 || t.now.Before(w.missedAt) {
+		return
 	}
-	if f := found.indexes; f != nil {
-		t.frontier.Include(f)
-		wait := forever
-		for _, dueIn := range f.DueIn {
-			wait = min(wait, dueIn)
-		}
-		if f.HasNew || !t.gates.hasPauses(f.Pauses) {
-			wait = 0
-		}
-		// If the loop is busy, it claims soon anyway, and most events that the scan has seen were only on their way.
-		if at := time.Now().Add(wait); at.Before(w.pollAt) && !t.now.Before(w.busyUntil) {
-			if w.pollAt = at; wait <= 0 && w.reason == "" {
-				w.reason = ReasonScan
-			}
-		}
+	t.opts.Metrics.MissedNotifications.Add(float64(w.unnotified))
+	if t.stats.AddMissedNotifications(w.unnotified) {
+		chans.Signal(t.reportNow)
 	}
-	for _, group := range found.groups {
-		if found.cause != scanner.ForKey {
-			t.gates.add(gateID{found.cause, group.Name}, group.Sequence)
-		} else if group.Sequence > 0 {
-			t.keys.toSearch[group.Name] = struct{}{}
-		}
-	}
-	if found.isLast {
-		w.isScanning, w.nextFullScanAt = false, time.Now().Add(found.pause)
-	}
-	return nil
+	t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
+		throttle.Cause{Subject: missedSubject}, w.unnotified)
+	t.opts.CheckSetup()
+	w.unnotified = 0
 }

@@ -3,8 +3,8 @@ package dispatcher
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,78 +12,99 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/listener"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-func TestEachEventRecordsWhyItWasFound(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	var traced atomic.Int64
-	o.insertSilently(1, "start")
-	r := o.start(func(s *settings) { s.Trace = func(event.Attempt) string { traced.Add(1); return "0123" } })
-	for _, cause := range []func(){
-		func() { o.insert(1, "notify") },
-		func() { o.insert(1, "due", "available_at", "clock_timestamp() + interval '1 s'") },
-		func() { o.insert(1, "bulk", "bulk", "true") },
-		func() { o.insertSilently(1, "reconnect"); r.fake.setDown(false) },
-		func() { r.fake.setDown(true); r.awaitIdle(t); o.insertSilently(1, "poll") },
-	} {
-		o.awaitFinished()
-		r.awaitIdle(t)
-		cause()
+func TestEachEventIsFoundInTimeAndRecordsWhy(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		const soon = markDelay + 10*time.Millisecond
+		traced := 0
+		s.insertSilently(1, "start")
+		r := s.start("relay", func(s *settings) {
+			s.Trace = func(event.Attempt) string {
+				traced++
+				return "0123"
+			}
+		})
+		for _, step := range []struct {
+			cause  func()
+			within time.Duration
+		}{
+			{func() { s.insert(1, "notify") }, soon},
+			{func() { s.insertWaiting(1, "due", scanner.ForSchedule, time.Minute); s.notifyAsWriter() }, time.Minute + soon},
+			{func() { s.insertWaiting(1, "bulk", scanner.ForCapacity, 0); s.notifyAsWriter() }, soon},
+			{func() { s.insertSilently(1, "reconnect"); r.listener.setDown(false) }, soon},
+			{func() { r.listener.setDown(true); time.Sleep(time.Minute); s.insert(1, "poll") }, maxPollInterval + soon},
+		} {
+			step.cause()
+			s.wantPublishedAfter(step.within)
+			time.Sleep(3 * time.Second)
+		}
+		r.stop()
+		n := s.count(func(row *fakeRow) bool { return row.wake == row.Type })
+		if n != 6 || traced != 6 || value(r.opts.Metrics.Published) != 6 || r.Report().Events != 6 {
+			t.Errorf("of 6 events %d have the right reason, %d were traced, and %v counted", n, traced, value(r.opts.Metrics.Published))
+		}
+		if missed := value(r.opts.Metrics.MissedNotifications); missed > 0 {
+			t.Errorf("%v missed notifications", missed)
+		}
+	})
+}
+
+func TestLostNotificationCostsAtMostAScanInterval(t *testing.T) {
+	for name, wake := range map[string]func(*settings){"notify": func(*settings) {}, "none": withoutListener} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(s *simulation) {
+				const interval = 3 * time.Second
+				s.start("relay", scanEvery(interval), wake)
+				for _, pause := range moments() {
+					s.insertSilently(1, "test")
+					s.wantPublishedAfter(interval + markDelay + 10*time.Millisecond)
+					time.Sleep(pause)
+				}
+			})
+		})
 	}
-	o.awaitFinished()
-	r.stop()
-	if n := o.count("wake = event_type"); n != 6 || traced.Load() != 6 || value(r.opts.Metrics.Published) != 6 || r.Report().Events != 6 {
-		t.Errorf("of 6 events %d have the right reason, %d were traced, and %v counted", n, traced.Load(), value(r.opts.Metrics.Published))
-	}
-	if missed := value(r.opts.Metrics.MissedNotifications); missed > 0 {
-		t.Errorf("%v missed notifications", missed)
+}
+
+func TestNotificationIsMissedOnlyIfItDoesNotCome(t *testing.T) {
+	for delay, want := range map[time.Duration]float64{notificationGrace - 100*time.Millisecond: 0, notificationGrace + 200*time.Millisecond: 3} {
+		simulate(t, func(s *simulation) {
+			r := s.start("relay", scanEvery(100*time.Millisecond))
+			s.insertSilently(3, "test")
+			time.Sleep(delay)
+			s.notifyAsWriter()
+			s.trickle("test", 30*time.Millisecond, 10*time.Second)
+			if missed := value(r.opts.Metrics.MissedNotifications); missed != want {
+				t.Errorf("a notification that is %s late: %v are missed, want %v", delay, missed, want)
+			}
+		})
 	}
 }
 
 func TestScanAfterAChangeOfTheIntervalReportsMissedNotifications(t *testing.T) {
-	t.Parallel()
-	o := newOutbox(t)
-	var checks atomic.Int64
-	r := o.start(func(s *settings) { s.CheckSetup = func() { checks.Add(1) } })
-	r.awaitIdle(t)
-	o.insertSilently(3, "silent")
-	r.SetScanInterval(100 * time.Millisecond)
-	o.await(3, "status = 'PUBLISHED' and wake = 'scan'")
-	o.awaitLog("the scan found events without a notification")
-	o.await(3, "(select report->>'notifications_are_missing' = 'true' from outbox.relays)")
-	o.notify(func(l *fakeListener) { chans.Signal(l.notified) }) // so the report changes although no event is published
-	o.await(3, "(select report->>'notifications_are_missing' = 'false' from outbox.relays)")
-	r.stop()
-	if missed := value(r.opts.Metrics.MissedNotifications); missed != 3 || checks.Load() != 2 {
-		t.Errorf("%v missed notifications, and %d checks of the set-up; want 3 and 2", missed, checks.Load())
-	}
-}
-
-func TestIdleRelayRunsOneStatementAScan(t *testing.T) {
-	t.Parallel()
-	for name, hasListener := range map[string]bool{"notify": true, "none": false} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			o := newOutbox(t)
-			o.insert(1, "tomorrow", "available_at", "now() + interval '1 day'")
-			o.insert(1, "dead", "status", "'DEAD'")
-			r := o.start(func(s *settings) {
-				if s.ScanInterval = time.Second; !hasListener {
-					s.listener = nil
-				}
-			})
-			stacktest.Eventually(t, "at most 4 statements in 3.5 scan intervals", func() bool {
-				heartbeats := r.heartbeats.Load()
-				return r.statements.Load() > 0 && r.statementsDuring(3500*time.Millisecond) <= 4 && r.heartbeats.Load() == heartbeats
-			})
-			o.insertSilently(1, "silent")
-			o.await(1, "status = 'PUBLISHED' and wake = 'scan'")
-		})
-	}
+	simulate(t, func(s *simulation) {
+		checks := 0
+		r := s.start("relay", func(s *settings) { s.CheckSetup = func() { checks++ } })
+		s.insertSilently(3, "silent")
+		r.SetScanInterval(time.Minute)
+		s.wantPublishedAfter(100 * time.Millisecond)
+		time.Sleep(notificationGrace)
+		if !strings.Contains(s.log.String(), "the scan found events without a notification") || !r.savedReport().NotificationsFail {
+			t.Errorf("the missed notifications are not reported: %+v", r.savedReport())
+		}
+		s.notifyAsWriter() // so the report changes although no event is published
+		time.Sleep(100 * time.Millisecond)
+		if r.savedReport().NotificationsFail {
+			t.Error("the report still says that notifications fail")
+		}
+		r.stop()
+		if missed := value(r.opts.Metrics.MissedNotifications); missed != 3 || checks != 2 {
+			t.Errorf("%v missed notifications, and %d checks of the set-up; want 3 and 2", missed, checks)
+		}
+	})
 }
 
 func TestScanFindsChangesByHand(t *testing.T) {

@@ -13,11 +13,10 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
-	"github.com/outbox-relay/outbox-relay/internal/stats"
 	"github.com/outbox-relay/outbox-relay/relay"
 )
 
-// statementLog contains the statements that a relay sends to PostgreSQL, except the listener's heartbeat.
+// statementLog contains the statements that a relay sends to PostgreSQL, except the listener's pings.
 type statementLog struct {
 	mu    sync.Mutex
 	texts []string
@@ -63,10 +62,10 @@ func (c *loggedConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
-// Beside its scans, an idle relay only reads the version of the schema, every ten seconds.
+// Beside its scans and a heartbeat for each, an idle relay only reads the version of the schema, every ten seconds.
 //
 //test:slow waits for many scans
-func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
+func TestIdleRelayRunsTwoStatementsAScanAndSavesNoReport(t *testing.T) {
 	t.Parallel()
 	for _, wake := range []string{"notify", "none"} {
 		t.Run("wake="+wake, func(t *testing.T) {
@@ -91,7 +90,7 @@ func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
 			reportedAt := c.text(lastReport)
 
 			// How soon the relay is idle depends on the machine. One that never is fails the test by its timeout.
-			stacktest.Eventually(t, "twelve scans in a row without other work", func() bool {
+			stacktest.Eventually(t, "six scans in a row without other work", func() bool {
 				began := time.Now()
 				log.take()
 				var statements []string
@@ -102,7 +101,7 @@ func TestIdleRelayRunsOneStatementAScanAndSavesNoReport(t *testing.T) {
 				})
 				scans := int(time.Since(began)/config.ScanInterval) + 1
 				t.Logf("at most %d scans, statements: %.70q", scans, statements)
-				return len(statements) <= scans*stats.StatementsPerScan
+				return len(statements) <= 2*scans
 			})
 			if c.text(lastReport) != reportedAt {
 				t.Error("the relay has saved its report again")

@@ -22,7 +22,6 @@ const maxClaimTimeout = 8 * time.Minute
 // CommonArgs contains the arguments that a claim and a scan have in common.
 type CommonArgs struct {
 	Term       Term
-	ValidFor   time.Duration // the owner promises its next sign of life within this time
 	LookAhead  time.Duration // how far ahead to search for the next due event
 	SkippedIDs []uuid.UUID   // events to leave out
 }

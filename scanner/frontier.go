@@ -110,7 +110,7 @@ func (seen *summaryRow) openXIDs() (xids []uint64) {
 func (f *Frontier) args(v *CommonArgs) namedArgs {
 	xids := slices.AppendSeq([]uint64{}, maps.Keys(f.open)) // not nil, which would be NULL
 	return namedArgs{
-		"term": v.Term, "valid_for": v.ValidFor, "look_ahead": v.LookAhead, "skipped_ids": column(v.SkippedIDs, pgUUID),
+		"term": v.Term, "look_ahead": v.LookAhead, "skipped_ids": column(v.SkippedIDs, pgUUID),
 		"next_new": f.nextNew, "open_xids": xids,
 		"open_sequences": column(xids, func(xid uint64) int64 { return f.open[xid].sequence }),
 		"open_times":     column(xids, func(xid uint64) time.Time { return f.open[xid].time }),

@@ -138,7 +138,7 @@ func (t *table) ownWith(s *Scanner, term Term) *owner {
 		return ok
 	})
 	return &owner{Scanner: s, tb: t.tb, request: Request{
-		CommonArgs: CommonArgs{Term: term, ValidFor: time.Minute, LookAhead: 1000 * time.Hour},
+		CommonArgs: CommonArgs{Term: term, LookAhead: 1000 * time.Hour},
 		MaxEvents:  2000, MaxBytes: 1 << 30, AloneAfter: 2, MaxTakeovers: 5,
 	}}
 }

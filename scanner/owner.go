@@ -28,8 +28,8 @@ func (t Term) IsOfSameRelay(other Term) bool { return t>>32 == other>>32 }
 type Owner struct {
 	Term            Term
 	Instance        string
-	Heartbeat       int64   // changes with each sign of life
-	ValidForSeconds float64 // time until the next sign of life is overdue; negative if it is
+	Heartbeat       int64   // changes with each heartbeat
+	ValidForSeconds float64 // time until the last heartbeat expires; negative if it has
 }
 
 // ReadOwner returns the owner of the outbox.
@@ -41,8 +41,9 @@ func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
 	return owners[0], nil
 }
 
-// TakeOver begins a term, and promises a sign of life within validFor. It returns false if another relay was quicker, or if a statement
-// of the previous term is still running. If that statement waits for its relay, TakeOver ends its session, so that the next call succeeds.
+// TakeOver begins a term, and writes its first heartbeat, which expires after validFor. It returns false if another relay was quicker, or if a
+// statement of the previous term is still running. If that statement waits for its relay, TakeOver ends its session, so that the next call
+// succeeds.
 func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor time.Duration) (ok bool, err error) {
 	args := namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor}
 	ids, err := queryAll(ctx, s.queryOnce, pgx.RowTo[string], s.statements.TakeOver, args)
@@ -59,10 +60,15 @@ func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor ti
 	return true, nil
 }
 
-// Heartbeat promises the next sign of life within validFor, unless the term is over. Claim and Scan do so, too.
+// Heartbeat writes a heartbeat that expires after validFor, which may be negative. It returns ErrTermOver, and writes nothing, if the term is
+// over.
 func (s *Scanner) Heartbeat(ctx context.Context, term Term, validFor time.Duration) error {
-	if _, err := exec(ctx, s.queryOnce, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor}); err != nil {
-		return fmt.Errorf("showing that the owner is alive: %w", err)
+	written, err := exec(ctx, s.queryOnce, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor})
+	if err == nil && written == 0 {
+		err = ErrTermOver
+	}
+	if err != nil {
+		return fmt.Errorf("writing the heartbeat: %w", err)
 	}
 	return nil
 }

@@ -26,7 +26,9 @@ func TestOnlyOneRelayTakesOver(t *testing.T) {
 			t.Errorf("%+v: %t, %v", c, ok, err)
 		}
 	}
-	check(t, first.Heartbeat(t.Context(), first.request.Term, -time.Hour))
+	if err := first.Heartbeat(t.Context(), first.request.Term, -time.Hour); !errors.Is(err, ErrTermOver) {
+		t.Errorf("the heartbeat of the previous owner returns %v", err)
+	}
 	resigned, _ := first.Resign(t.Context(), first.request.Term)
 	if got, err := s.ReadOwner(t.Context()); err != nil || resigned || got.Term != term || got.ValidForSeconds < 600 {
 		t.Errorf("the previous owner has changed the owner to %+v, %v", got, err)

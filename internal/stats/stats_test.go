@@ -17,13 +17,13 @@ func TestTuningEndsInANumber(t *testing.T) {
 		missed        int64
 		table, advice string
 	}{
-		{5, "notify", 0, "[{1 false 70} {5 true 22} {30 false 12}] 0", "Keep 5s: the interval does not matter"},
-		{5, "notify", 2, "[{1 false 70} {5 true 22} {30 false 12}] 2", "Choose 1s, unless a delay of 5s does no harm"},
-		{60, "notify", 2, "[{1 false 70} {60 true 11} {120 false 11}] 2", "Choose 1s"},
-		{1, "notify", 2, "[{0.2 false 310} {1 true 70} {5 false 22}] 2", "Keep 1s: events have waited"},
-		{1, "notify", 0, "[{0.2 false 310} {1 true 70} {5 false 22}] 0", "Choose 5s"},
-		{5, "none", 0, "[{1 false 66} {5 true 18} {30 false 8}] 3", "Choose 1s"},
-		{0.01, "none", 0, "[{0.01 true 6006} {5 false 18}] 3", "Keep 10ms"},
+		{5, "notify", 0, "[{1 false 130} {5 true 34} {30 false 14}] 0", "Keep 5s: the interval does not matter"},
+		{5, "notify", 2, "[{1 false 130} {5 true 34} {30 false 14}] 2", "Choose 1s, unless a delay of 5s does no harm"},
+		{60, "notify", 2, "[{1 false 130} {60 true 12} {120 false 12}] 2", "Choose 1s"},
+		{1, "notify", 2, "[{0.2 false 430} {1 true 130} {5 false 34}] 2", "Keep 1s: events have waited"},
+		{1, "notify", 0, "[{0.2 false 430} {1 true 130} {5 false 34}] 0", "Choose 5s"},
+		{5, "none", 0, "[{1 false 126} {5 true 30} {30 false 10}] 3", "Choose 1s"},
+		{0.01, "none", 0, "[{0.01 true 6126} {5 false 30}] 3", "Keep 10ms"},
 	} {
 		got := Tune(&event.Report{
 			ScanIntervalSeconds: c.seconds, Wake: c.wake, Events: 2,

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// StatementsPerScan is the number of statements that an idle relay runs in a scan interval.
-	StatementsPerScan = 1
+	// An idle relay writes a heartbeat for each scan, but at most maxHeartbeatsPerMinute.
+	maxHeartbeatsPerMinute = 120
 	// Whatever the interval, the relay checks the schema's version, and an idle listener checks its connection with pings.
 	versionChecksPerMinute, pingsPerMinute = 6, 4
 
@@ -47,7 +47,8 @@ func Tune(report *event.Report) *Tuning {
 	t.Events = max(t.Events, t.Waited) // an event may have waited, and then failed
 	for _, interval := range []time.Duration{shorter(present), present, longer(present)} {
 		if interval >= minInterval {
-			statements := math.Round(StatementsPerScan*60/interval.Seconds()) + float64(checksPerMinute)
+			scans := math.Round(60 / interval.Seconds())
+			statements := scans + min(scans, maxHeartbeatsPerMinute) + float64(checksPerMinute)
 			t.Intervals = append(t.Intervals, Interval{interval.Seconds(), interval == present, int64(statements)})
 		}
 	}

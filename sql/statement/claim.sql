@@ -42,7 +42,7 @@ with ended as materialized (
     case when bytes <= @max_event_bytes and takeovers < @max_takeovers then headers end as headers,
     case when bytes <= @max_event_bytes and takeovers < @max_takeovers then properties end as properties
 ), summary as materialized (
-  select {{template "heartbeat.sql" .}} as is_owner, now(), pauses, heads.*,
+  select {{template "is_owner.sql" .}} as is_owner, now(), pauses, heads.*,
          pg_current_snapshot()::text as snapshot, age(pg_snapshot_xmax(pg_current_snapshot())::xid) as above_xmax,
          coalesce(pg_sequence_last_value({{.sequence_literal}}), 0) as last_sequence, pg_relation_filenode({{.sequence_literal}}) as sequence_file,
          (select json_agg(json_build_object('id', id, 'sequence', sequence, 'key', ordering_key, 'type', event_type, 'waits_for', waits_for, 'fits', fits))

@@ -1,5 +1,5 @@
--- Searches each index from its start for events that can be claimed, and shows that the owner is alive. Returns one row (scanner.ScanResult).
-select {{template "heartbeat.sql" .}} as is_owner, now(), array(select event_type from {{.schema}}.pauses) as pauses, heads.*,
+-- Searches each index from its start for events that can be claimed. Returns one row (scanner.ScanResult).
+select {{template "is_owner.sql" .}} as is_owner, now(), array(select event_type from {{.schema}}.pauses) as pauses, heads.*,
        (select sequence from only {{.schema}}.events where waits_for = 'relay' and {{template "is_claimable.sql"}} order by sequence limit 1) as first_new,
        array(select cause from unnest(array['destination', 'resume', 'key']) as cause cross join lateral (
                select from only {{.schema}}.events

@@ -175,7 +175,7 @@ func judgeRelays(s *admin.Status) (f findings) {
 	case s.IsHotStandby: // only the primary knows the relays
 	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
 		f.warn("relays", fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, admin.FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
-			advise("it has died or hangs, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"))
+			advise("it has died, hangs or keeps failing, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"))
 	case s.Owner != nil:
 		f.ok("relays", "the owner is %s; connected: %s", s.Owner.Name, connected)
 	case len(names) > 0:
