@@ -74,7 +74,8 @@ func TestCopyWorksOrIsRefusedUntilItIsRepaired(t *testing.T) {
 				_, enqueueErr := conn.Exec(t.Context(), "select tenant.enqueue('a', '1', 'e', '{}')")
 				_, updateErr := conn.Exec(t.Context(), `insert into tenant.events (aggregate_type, aggregate_id, event_type, payload)
 					values ('a', '1', 'e', '{}'); update tenant.events set status = 'DISCARDED'`) // a trigger would change the template's row
-				for _, err := range []error{readErr, enqueueErr, updateErr} {
+				_, cancelErr := conn.Exec(t.Context(), "select tenant.cancel(gen_random_uuid())")
+				for _, err := range []error{readErr, enqueueErr, updateErr, cancelErr} {
 					if err == nil || !strings.Contains(err.Error(), "copied or renamed") || !strings.Contains(err.Error(), "outbox-relay migrate") {
 						t.Errorf("before the repair: %v", err)
 					}

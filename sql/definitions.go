@@ -1,13 +1,14 @@
 package sql
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 )
 
 // Definitions contains those parts of a schema that must stay as the migrations made them: functions, indexes and storage parameters.
 type Definitions struct {
-	Functions map[string]string // body of each function, by the function's name
+	Functions map[string]string // body of each function, by the function's name; empty if it is BEGIN ATOMIC, as in pg_proc.prosrc
 	Options   []string          // storage parameters of the events table, such as fillfactor=80
 	Indexes   map[string]string // definition of each index after the word USING, by the index's name
 }
@@ -32,7 +33,8 @@ func ExpectedDefinitions(schema string) *Definitions {
 	}
 	text := migrationsUpTo(schema, Version())
 	for _, match := range functionPattern(schema).FindAllStringSubmatch(text, -1) {
-		expected.Functions[match[1]] = match[2] // a later migration overwrites the body of an earlier one
+		name, body := cmp.Or(match[1], match[3]), match[2]
+		expected.Functions[name] = body // a later migration overwrites the body of an earlier one
 	}
 	for _, match := range option.FindAllStringSubmatch(table.FindStringSubmatch(text)[1], -1) {
 		expected.Options = append(expected.Options, match[1]+"="+match[2])
@@ -40,9 +42,13 @@ func ExpectedDefinitions(schema string) *Definitions {
 	return expected
 }
 
-// functionPattern matches the statements that create functions. Its groups are the name and the body.
+// functionPattern matches the statements that create functions. If the body is in quotes, the first two groups are the name and the body.
+// If it is BEGIN ATOMIC, the third group is the name.
 func functionPattern(schema string) *regexp.Regexp {
-	return regexp.MustCompile(`(?s)\ncreate (?:or replace )?function ` + regexp.QuoteMeta(quoteName(schema)) + `\.(\w+)\(.*?\$\$(.*?)\$\$;`)
+	head := `create (?:or replace )?function ` + regexp.QuoteMeta(quoteName(schema)) + `\.(\w+)\(`
+	quoted := `\n` + head + `.*?\$\$(.*?)\$\$;`
+	atomic := `\nexecute \$\$ ` + head + `.*?\$\$;`
+	return regexp.MustCompile(`(?s)` + quoted + `|` + atomic)
 }
 
 // repairStatements returns the statements that replace all functions by those of a version. They follow the order of the migrations, so
@@ -50,7 +56,8 @@ func functionPattern(schema string) *regexp.Regexp {
 func repairStatements(schema string, version int32) string {
 	needed := regexp.MustCompile(functionPattern(schema).String() + `|\nrevoke execute on function [^\n]* from public;`)
 	statements := strings.Join(needed.FindAllString(migrationsUpTo(schema, version), -1), "")
-	return strings.ReplaceAll(statements, "\ncreate function ", "\ncreate or replace function ")
+	return strings.NewReplacer("\ncreate function ", "\ncreate or replace function ", "$$ create function ", "$$ create or replace function ").
+		Replace(statements)
 }
 
 // migrationsUpTo returns the text of the migrations that lead to a version.

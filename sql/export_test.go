@@ -1,5 +1,16 @@
 package sql
 
+import "regexp"
+
+// AtomicFunctions returns a statement that creates all functions again whose bodies are BEGIN ATOMIC.
+func AtomicFunctions(schema string) string {
+	var body string
+	for _, statement := range regexp.MustCompile(`(?s)\nexecute \$\$ .*?\$\$;`).FindAllString(migrationsUpTo(schema, Version()), -1) {
+		body += statement
+	}
+	return "do $migration$ begin" + body + " end $migration$"
+}
+
 // MigrationStatement lets tests make up later migrations.
 var MigrationStatement = migrationStatement
 

@@ -35,7 +35,7 @@ func TestPageOfMigrationsLeadsToTodaysDefinitions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	definition := regexp.MustCompile(`(?m)^create (?:or replace )?(?:constraint )?(function|view|trigger|table|index) (?:outbox\.)?(\w+)`)
+	definition := regexp.MustCompile(`(?m)^(?:execute \$\$ )?create (?:or replace )?(?:constraint )?(function|view|trigger|table|index) (?:outbox\.)?(\w+)`)
 	latest := map[string]string{} // the file, by the kind and the name of the object
 	for _, name := range migrations[1:] {
 		for _, match := range definition.FindAllStringSubmatch(render(name, templateData("outbox")), -1) {

@@ -20,6 +20,11 @@ func TestFunctionsDoNotDependOnTheCallersSearchPath(t *testing.T) {
 	if names := one[string](t, conn, unsafe); names != "" {
 		t.Errorf("these functions are SECURITY DEFINER or declare variables, so they need `set search_path = pg_catalog, pg_temp`: %s", names)
 	}
+	const byName = `select coalesce(string_agg(proname, ', '), '') from pg_proc
+		where pronamespace = 'outbox'::regnamespace and prosecdef and prosqlbody is null and proname <> 'notify_relays'`
+	if names := one[string](t, conn, byName); names != "" {
+		t.Errorf("these functions are SECURITY DEFINER, so their bodies must be BEGIN ATOMIC: %s", names)
+	}
 	const public = `select coalesce(string_agg(proname, ', '), '') from pg_proc
 		where pronamespace = 'outbox'::regnamespace and prosecdef and has_function_privilege('public', oid, 'execute')`
 	if names := one[string](t, conn, public); names != "" {
@@ -106,6 +111,7 @@ func TestNoCallChoosesAnOverload(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)
 	exec(t, conn, overloads)
+	exec(t, conn, sql.AtomicFunctions("outbox")) // because they choose what they call when they are created
 	exec(t, conn, allCalls)
 	exec(t, conn, "select fmgr_sql_validator(p.oid) from pg_proc p join pg_language l on l.oid = prolang "+
 		"where pronamespace = 'outbox'::regnamespace and lanname = 'sql' and prokind = 'f'")

@@ -78,6 +78,20 @@ func TestUpgradeKeepsRowsSignaturesAndPrivileges(t *testing.T) {
 	}
 }
 
+// Otherwise the owner could not repair the outbox later, and perhaps not call the new functions.
+func TestUpgradeByASuperuserLeavesAllToTheOwner(t *testing.T) {
+	t.Parallel()
+	conn := open(t, stacktest.NewDatabase(t))
+	exec(t, conn, "create schema outbox authorization pg_database_owner; set role pg_database_owner")
+	exec(t, conn, sql.MigrationStatement("outbox", 1, time.Minute, sql.MigrationBody("outbox", 1))+"reset role")
+	migrate(t, conn, "outbox")
+	const ofOthers = `select coalesce(string_agg(proname, ', '), '') from pg_proc
+		where pronamespace = 'outbox'::regnamespace and proowner <> 'pg_database_owner'::regrole`
+	if names := one[string](t, conn, ofOthers); names != "" {
+		t.Errorf("these functions belong to the superuser: %s", names)
+	}
+}
+
 func TestRenamedOutboxIsRepairedBeforeItsUpgrade(t *testing.T) {
 	t.Parallel()
 	conn := firstVersion(t)

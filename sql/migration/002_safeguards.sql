@@ -4,3 +4,257 @@
 -- its signature. So relays that know only version 1 go on working.
 
 create or replace view {{.schema}}.schema_version as select 2 as version, 1 as oldest_relay;
+
+-- ==== Functions that run as the owner ====
+--
+-- A body in quotes looks up its names whenever it runs. After a rename, somebody else may create a schema with the old name, and the body
+-- would then run that role's triggers and functions with the rights of the owner. A check at the start of the body can't prevent this,
+-- because the rename may come while the function waits for a lock.
+--
+-- So there is one more rule: a SECURITY DEFINER function has a body between BEGIN ATOMIC and END. PostgreSQL looks up the names in such a
+-- body once, when the function is created, and from then on the body follows its objects through renames and dumps. This has two effects:
+--   - The function is created with EXECUTE, because a DO block before PostgreSQL 14.11 and 15.6 ends a statement at the first semicolon.
+--   - Its statements are planned without the values of the parameters, as if an array had ten elements. So they must not join two lists of
+--     ids, because that would be a nested loop. They look up each id in the primary key, or use IN (subquery), which builds a hash table.
+-- The only exception is notify_relays, because a trigger can't have such a body.
+
+-- Fails if the outbox was renamed or copied, and migrate has not repaired it yet. own_table is the table events of the calling function.
+-- The name in this body is only compared with it, because it may be the old one.
+create function {{.schema}}.require_own_name(own_table regclass) returns void
+language plpgsql set search_path = pg_catalog, pg_temp
+as $$
+begin
+  if own_table is distinct from to_regclass({{.table_literal}}) then
+    raise exception 'the schema of % was copied or renamed: run `outbox-relay migrate` for it', own_table;
+  end if;
+end $$;
+
+-- Fails with message if is_valid is false. Null counts as valid, as in a constraint.
+create function {{.schema}}.require_valid(is_valid boolean, message text) returns void
+language plpgsql set search_path = pg_catalog, pg_temp
+as $$
+begin
+  if not is_valid then
+    raise exception '%', message using errcode = 'invalid_parameter_value';
+  end if;
+end $$;
+
+-- Another role than the owner, such as a superuser, may run this migration. The owner must still be able to call and repair the new functions.
+execute (
+  select string_agg(format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole), '; ')
+  from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
+  where nspname = {{.schema_literal}} and existing.proname = 'notify_relays'
+    and added.proname in ('require_own_name', 'require_valid'));
+
+-- Wakes the relays at the commit of a transaction that has inserted events (docs/design.md, "The wake-up"). Transactions that notify commit
+-- one at a time, so only the one that gets the notifier's lock does. The others are found by the check that follows its notification.
+-- listener/notifier.pml shows why each step is needed, and in this order.
+--
+-- It is SECURITY DEFINER, because the role at the commit may have no privilege for the schema. It ignores all errors, because a wake-up is
+-- not worth a failed commit, and some drivers would not even report that. The scan then finds the events.
+--
+-- After a rename or a copy it does nothing, because the sequence with the old name may be another outbox's. The only thing that it uses by
+-- name is that sequence, which can't contain code.
+create or replace function {{.schema}}.notify_relays() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '50ms'
+as $$
+declare
+  has_commit_lock boolean;
+  number bigint;
+  key bigint;
+begin
+  if tg_relid <> {{.table_literal}}::regclass -- renamed or copied
+     or not nullif(current_setting('outbox_relay.notify', true), '')::boolean then -- off, for example for two-phase commit
+    return null;
+  end if;
+  has_commit_lock := pg_try_advisory_xact_lock_shared({{.commit_class}}, {{.commits_literal}}::regclass::oid::int);
+  number := nextval({{.commits_literal}});
+  key := {{template "notifier_key.sql" .}};
+  -- Relays test both locks by taking them for an instant, the notifier's in shared mode. A writer that meets such a test notifies, too.
+  if pg_try_advisory_xact_lock(key) or not has_commit_lock or (pg_try_advisory_lock_shared(key) and pg_advisory_unlock_shared(key)) then
+    if pg_notification_queue_usage() < 0.25 then -- if the queue is full, each commit with a NOTIFY fails
+      perform pg_notify('outbox_relay', tg_table_schema || chr(10) || number);
+    end if;
+  end if;
+  return null;
+exception when others then
+  return null;
+end $$;
+
+-- Cancels a scheduled event in the caller's transaction. The result is one of these:
+--   cancelled   the event is DISCARDED, and was never sent; also if it had been cancelled or discarded in time before
+--   too late    its time has come, or it was claimed or redelivered before
+--   unknown     there is no such event
+--
+-- The status alone does not prove that an event was never sent, because a crash of PostgreSQL can lose a claim. But relays send no event
+-- before its time, and none that is locked. So cancel reads the clock after it has locked the row.
+--
+-- It adds no row to the table audit, because producers may call it as often as they insert. The event's timeline names the caller.
+execute $$ create or replace function {{.schema}}.cancel(id uuid) returns text
+language sql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  with locked as materialized (
+    -- Other events are not locked, because relays would have to leave them alone until the caller's transaction ends.
+    select e.available_at from only {{.schema}}.events e
+    where e.id = cancel.id and e.status = 'PENDING' and e.claimed_at is null and e.redeliveries = 0
+      and e.available_at <> e.created_at and e.available_at > clock_timestamp()
+    for no key update
+  ), times as materialized (
+    select l.available_at as due, clock_timestamp() as locked_at from locked l
+  )
+  update only {{.schema}}.events e
+  set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, holds_key = false, finished_at = t.locked_at,
+      timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+        'at', t.locked_at, 'outcome', 'discarded', 'by', session_user, 'text', 'cancelled by its producer'))
+  from times t
+  where e.id = cancel.id and t.locked_at < t.due;
+  select coalesce((
+    select case when e.status = 'DISCARDED' and e.claimed_at is null and e.redeliveries = 0
+                  and e.available_at <> e.created_at and e.available_at > e.finished_at then 'cancelled' else 'too late' end
+    from only {{.schema}}.events e where e.id = cancel.id), 'unknown');
+end $$;
+
+-- Sends events again, with the same ids, in the order of the parameter ids. The parameter rate is the number of events to send a second; if
+-- it is null, all are sent at once. If queue is not null, only the queue with this name gets the events. The number of attempts starts at 0
+-- again. This works for events that are PUBLISHED, FAILED or DEAD, for those that wait for their destination, and for those that a producer
+-- has scheduled for 'infinity'. Returns one row for each event: whether it will be sent, and if not, why.
+execute $$ create or replace function {{.schema}}.redeliver(
+  ids     uuid[],
+  reason  text,
+  rate    float8 default null,
+  os_user text   default null,
+  queue   text   default null,
+  bulk    boolean default false -- whether the events give way to live ones even if there are at most 100
+) returns table (event_id uuid, done boolean, remark text)
+language sql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  select {{.schema}}.require_reason(reason);
+  select {{.schema}}.require_valid(rate > 0, 'the rate must be above 0 events a second'::text);
+  select {{.schema}}.require_valid(octet_length(queue) between 1 and 255, 'the name of a queue has 1 to 255 bytes; for all queues, give null'::text);
+  select {{.schema}}.wake_relays();
+  select pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
+  with clock as materialized (
+    select clock_timestamp() as began
+  ), given as materialized (
+    select g.id, min(g.position) as position from unnest(ids) with ordinality as g (id, position) group by g.id
+  ), changeable as materialized (
+    select g.id, g.position from given g
+    where exists (
+      select from only {{.schema}}.events e
+      where e.id = g.id
+        and (e.status in ('PUBLISHED', 'FAILED', 'DEAD') or e.status = 'PENDING' and (e.waits_for = 'destination' or e.available_at = 'infinity'))
+      for update skip locked) -- so that this function does not wait for a relay
+  ), scheduled as (
+    select c.id, (select began from clock) + make_interval(secs => coalesce((row_number() over (order by c.position) - 1) / rate, 0)) as due
+    from changeable c
+  ), changed as (
+    update only {{.schema}}.events e
+    set status = 'PENDING', waits_for = case when redeliver.bulk or cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
+        attempts = 0, takeovers = 0,
+        first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
+        available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
+        redeliveries = e.redeliveries + 1, redeliver_to_queue = redeliver.queue,
+        timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+          'at', clock_timestamp(), 'outcome', 'redelivered', 'by', session_user, 'os_user', os_user, 'text', reason,
+          'queue', redeliver.queue, 'until', case when rate > 0 then s.due end))
+    from scheduled s
+    where e.id = s.id
+    returning e.id
+  ), audited as (
+    insert into {{.schema}}.audit (action, os_user, reason, queue, event_ids)
+    select 'redeliver', redeliver.os_user, redeliver.reason, redeliver.queue, array_agg(c.id) from changed c having count(*) > 0
+  ), answers as materialized (
+    select g.id, g.position, coalesce(g.id in (select c.id from changed c), false) as is_done from given g
+  )
+  select a.id, a.is_done,
+         case when a.is_done then null
+              when e.id is null then 'there is no such event'
+              when e.waits_for = 'key' then 'it waits for an earlier event with the same ordering key, and will be sent after that one'
+              when e.status = 'PENDING' then 'it is PENDING: it will be sent by itself'
+              when e.status = 'PUBLISHING' then 'it is PUBLISHING: a relay is sending it, wait for the outcome'
+              when e.status = 'DISCARDED' then 'it is DISCARDED, and that is final'
+              else 'a relay is working on it at this moment: try again' end as remark
+  from answers a left join only {{.schema}}.events e on e.id = a.id
+  order by a.position;
+end $$;
+
+-- Discards events, so that they are never sent. This works for events that are PENDING, FAILED or DEAD. Returns one row for each event:
+-- whether it was discarded, and if not, why. The relay then sends the events that waited only for them.
+execute $$ create or replace function {{.schema}}.discard(
+  ids     uuid[],
+  reason  text,
+  os_user text default null
+) returns table (event_id uuid, done boolean, remark text)
+language sql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  select {{.schema}}.require_reason(reason);
+  select {{.schema}}.wake_relays();
+  with given as materialized (
+    select g.id, min(g.position) as position from unnest(ids) with ordinality as g (id, position) group by g.id
+  ), changeable as materialized (
+    select g.id from given g
+    where exists (select from only {{.schema}}.events e where e.id = g.id and e.status in ('PENDING', 'FAILED', 'DEAD') for update skip locked)
+  ), changed as (
+    update only {{.schema}}.events e
+    set status = 'DISCARDED', waits_for = 'nothing', waits_on = null, holds_key = false, finished_at = clock_timestamp(),
+        timeline = {{.schema}}.extend_timeline(e.timeline, jsonb_build_object(
+          'at', clock_timestamp(), 'outcome', 'discarded', 'by', session_user, 'os_user', os_user, 'text', reason))
+    from changeable c
+    where e.id = c.id
+    returning e.id
+  ), audited as (
+    insert into {{.schema}}.audit (action, os_user, reason, event_ids)
+    select 'discard', discard.os_user, discard.reason, array_agg(c.id) from changed c having count(*) > 0
+  ), answers as materialized (
+    select g.id, g.position, coalesce(g.id in (select c.id from changed c), false) as is_done from given g
+  )
+  select a.id, a.is_done,
+         case when a.is_done then null
+              when e.id is null then 'there is no such event'
+              when e.status = 'PUBLISHING' then 'it is PUBLISHING: a relay is sending it, wait for the outcome'
+              when e.status = 'PUBLISHED' then 'it is PUBLISHED: RabbitMQ has it'
+              when e.status = 'DISCARDED' then 'it is DISCARDED already'
+              else 'a relay is working on it at this moment: try again' end as remark
+  from answers a left join only {{.schema}}.events e on e.id = a.id
+  order by a.position;
+end $$;
+
+-- Pauses the events of one type, or the whole outbox if event_type is null. Claims that begin after the commit obey the pause. Returns
+-- false if this pause exists already.
+execute $$ create or replace function {{.schema}}.pause(event_type text, reason text, os_user text default null) returns boolean
+language sql security definer set search_path = pg_catalog, pg_temp
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  select {{.schema}}.require_reason(reason);
+  select {{.schema}}.require_valid(event_type <> '', 'the event type is empty; for the whole outbox, give null'::text);
+  with added as (
+    insert into {{.schema}}.pauses (event_type, os_user, reason) values (coalesce(pause.event_type, ''), pause.os_user, pause.reason)
+    on conflict do nothing
+    returning true as is_added
+  ), audited as (
+    insert into {{.schema}}.audit (action, os_user, reason, event_type, event_ids)
+    select 'pause', pause.os_user, pause.reason, pause.event_type, '{}'::uuid[] from added
+  )
+  select exists (select from added);
+end $$;
+
+-- Ends the pause of one type, or that of the whole outbox if event_type is null. Other pauses remain. Returns false if there is no such
+-- pause.
+execute $$ create or replace function {{.schema}}.resume(event_type text, reason text, os_user text default null) returns boolean
+language sql security definer set search_path = pg_catalog, pg_temp
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  select {{.schema}}.require_reason(reason);
+  select {{.schema}}.require_valid(event_type <> '', 'the event type is empty; for the whole outbox, give null'::text);
+  with removed as (
+    delete from {{.schema}}.pauses p where p.event_type = coalesce(resume.event_type, '')
+    returning {{.schema}}.wake_relays()
+  ), audited as (
+    insert into {{.schema}}.audit (action, os_user, reason, event_type, event_ids)
+    select 'resume', resume.os_user, resume.reason, resume.event_type, '{}'::uuid[] from removed
+  )
+  select exists (select from removed);
+end $$;
