@@ -10,6 +10,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // A team follows docs/tenants.md, with an owner that is no superuser. The test has its own server, because roles belong to the whole server.
@@ -19,7 +20,7 @@ func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 	t.Parallel()
 	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})
 	platform := newOutboxAt(t, server.DatabaseURL, "outbox")
-	platform.exec("create role owner login createrole")
+	platform.exec("create role owner login createrole createdb")
 	platform.exec("create database shop owner owner")
 	o := newOutboxAt(t, strings.Replace(server.DatabaseURL, "/postgres?", "/shop?", 1), "outbox")
 	o.exchange = "outbox"
@@ -38,6 +39,9 @@ func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 	o.exec("insert into globex_outbox.events (aggregate_type, aggregate_id, event_type, payload, status) values ('a', '1', 'e', '{}', 'DEAD')")
 	page.run("operate")
 	page.run("upgrade")
+
+	page.run("database")
+	checkTenantWithADatabase(t, o)
 
 	o.migrateWithRoles()
 	o.mustRun("migrate", "--schema=named")
@@ -78,5 +82,25 @@ func TestTenantsCanUseOnlyTheirOwnOutbox(t *testing.T) {
 
 	for _, schema := range []string{"acme_outbox", "globex_outbox", "initech_outbox"} {
 		o.inSchema(schema).allPublished()
+	}
+}
+
+// checkTenantWithADatabase checks that the tenant umbrella can produce events, but can put no code where the relay would run it.
+func checkTenantWithADatabase(t *testing.T, o *outbox) {
+	t.Helper()
+	login := mustParse(t, o.databaseURL)
+	login.User = url.UserPassword("umbrella", "umbrella-secret")
+	login.Path = "/umbrella"
+	tenant := o.via(login.String(), o.amqpURL)
+	must(t, tenant.execWithLogin("create table app.orders (); select outbox.enqueue('a', '1', 'e', '{}')"))
+	for _, statement := range []string{
+		"create or replace view outbox.schema_version as select 2 as version, 1 as oldest_relay",
+		"create trigger t before update on outbox.events for each row execute function suppress_redundant_updates_trigger()",
+		"alter schema outbox rename to old",
+		"create schema another_outbox",
+	} {
+		if err := tenant.execWithLogin(statement); sql.ErrorCode(err) != "42501" { // insufficient_privilege
+			t.Errorf("the tenant in its database: %s: %v", statement, err)
+		}
 	}
 }

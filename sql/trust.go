@@ -11,6 +11,7 @@ import (
 
 // Relays and commands execute the views, functions and triggers of an outbox with their own rights. So they must trust each role that can
 // put code there. They trust their own role and its members, superusers, the owner of the database, and members of the role outbox_owner.
+// The owner of the database is not trusted if it is a tenant (fragment/is_administrator.sql).
 
 // Exposure is a way in which an untrusted role could put code into an outbox.
 type Exposure struct {

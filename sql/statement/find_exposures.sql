@@ -27,6 +27,8 @@ with schema as materialized (
   select role, 'owns objects in schema ' || name || ', such as ' || coalesce(min(pg_describe_object(d.classid, d.objid, 0)), '?'),
          'move the objects of $role to another schema, or give the outbox a schema of its own'
   from schema s join pg_depend d on refclassid = 'pg_namespace'::regclass and refobjid = s.oid join owners using (classid, objid)
+  -- Any role can make an object of its own depend on the schema, for example with ALTER DEFAULT PRIVILEGES. Only those inside it count.
+  where (pg_identify_object(d.classid, d.objid, 0)).schema = name
   group by role, name
   union
   select role, format('owns %s, which a trigger or foreign key on %s uses', pg_describe_object(classid, objid, 0), t.name),
