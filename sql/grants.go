@@ -38,6 +38,19 @@ func TenantGrantStatements(schema, tenant string) (string, error) {
 	return replaceSchema(tenantRolePattern.ReplaceAllString(grants, "${0}_"+tenant), schema), nil
 }
 
+// OwnGrantStatements is like [TenantGrantStatements], for a tenant whose name was derived from that of the schema, and not chosen by a person.
+// The SQL fails if the tenant's roles are in use for another outbox, because that may be a different tenant's.
+func OwnGrantStatements(schema, tenant string) (string, error) {
+	statements, err := TenantGrantStatements(schema, tenant)
+	if err != nil {
+		return "", err
+	}
+	const createRoles = "  foreach name in array"
+	data := templateData(schema)
+	data["tenant"] = tenant
+	return strings.Replace(statements, createRoles, render("require_unshared_roles.sql", data)+createRoles, 1), nil
+}
+
 func replaceSchema(statements, schema string) string {
 	name := strings.ReplaceAll(pgx.Identifier{schema}.Sanitize(), "$", "$$")
 	return schemaPattern.ReplaceAllString(statements, name+"$1")

@@ -131,7 +131,7 @@ func (c *MigrateCommand) printGrants(ctx context.Context, env *Env, outboxes []*
 		case (o.isMatch() || c.IsMany) && c.mayShareRoles(o.entry):
 			o.err = fmt.Errorf("its roles could have the same names as those of another entry: use %s --grants --tenant NAME", o.suggest("migrate"))
 		case o.isMatch() || c.IsMany:
-			if statements, err = sql.TenantGrantStatements(o.schema, rolePrefix(o.entry)+o.schema); err != nil {
+			if statements, err = sql.OwnGrantStatements(o.schema, rolePrefix(o.entry)+o.schema); err != nil {
 				o.err = fmt.Errorf("the roles can't have the outbox's name, which %w: use %s --grants --tenant NAME", err, o.suggest("migrate"))
 			}
 		default:
