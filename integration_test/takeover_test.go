@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -87,6 +88,26 @@ func TestEventsInFlightAreTakenOverWithoutANotification(t *testing.T) {
 	standby.owns()
 	o.reconcile(l, c)
 	o.noAttemptSpent()
+	standby.stop()
+}
+
+// The owner can still write its heartbeat, but can't claim.
+//
+//test:slow the owner may fail for half a minute
+func TestStandbyReplacesAnOwnerThatHasLostAPrivilege(t *testing.T) {
+	t.Parallel()
+	o := newOutboxWithOwnServer(t, "outbox") // because roles belong to the whole server
+	o.migrate()
+	c, l := o.consume(), newLedger()
+	o.exec(`create role limited login; grant usage on schema outbox to limited;
+		grant all on all tables in schema outbox to limited; grant all on all sequences in schema outbox to limited`)
+	owner := o.via(strings.Replace(o.databaseURL, "//postgres:", "//limited:", 1), o.amqpURL).relay(longLease...).ready().owns()
+	standby := o.relay(longLease...).standsBy()
+	o.exec("revoke update on outbox.events from limited")
+	o.insert(l, "test", 10)
+	o.reconcile(l, c)
+	o.noAttemptSpent()
+	owner.stop()
 	standby.stop()
 }
 
