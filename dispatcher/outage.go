@@ -13,7 +13,10 @@ import (
 
 // The wait after a failed statement is as long as the outage has lasted, within these limits. So the relay works again within a second
 // after the database does.
-const minOutageWait, maxOutageWait = 50 * time.Millisecond, 800 * time.Millisecond
+const (
+	minOutageWait = 50 * time.Millisecond
+	maxOutageWait = 800 * time.Millisecond
+)
 
 // outage logs when statements begin to fail, once a minute while they do, and when they work again. Only the goroutine of Run calls wait
 // and end.

@@ -10,7 +10,10 @@ import (
 )
 
 // The relay saves its report once in reportInterval if that has changed, and otherwise once in idleReportInterval.
-const reportInterval, idleReportInterval = time.Minute, time.Hour
+const (
+	reportInterval     = time.Minute
+	idleReportInterval = time.Hour
+)
 
 // saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
 // start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
@@ -29,7 +32,8 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 			continue
 		}
 		if err := d.table.SaveReport(ctx, report); err == nil {
-			saved, savedAt = report, time.Now()
+			saved = report
+			savedAt = time.Now()
 			failureLog.Reset()
 		} else if ctx.Err() == nil && failureLog.Allow() {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
@@ -45,7 +49,8 @@ func (d *Dispatcher) Report() event.Report {
 		report.Wake = "none"
 	}
 	roundTrip, connected := d.listener.RoundTrip()
-	report.ListenerConnected, report.RoundTripSeconds = connected, roundTrip.Seconds()
+	report.ListenerConnected = connected
+	report.RoundTripSeconds = roundTrip.Seconds()
 	d.stats.AddToReport(&report)
 	return report
 }
