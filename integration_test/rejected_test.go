@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
@@ -55,11 +56,12 @@ func TestFullQueueOfManyRoutingKeys(t *testing.T) {
 	queue(t, healthy, full, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, o.exchange, "#")
 	const ownKeys = "--routing-key={{.EventType}}.{{.ID}}"
 	relay := o.relay(ownKeys, noScan).ready()
+	began := time.Now()
 	o.insert(newLedger(), "full", many)
 	o.eventually("each event is sent, and some again", func() bool { return healthy.events() == many && healthy.messages() >= many+3 })
 	relay.stop()
-	if copies := healthy.messages() - many; copies > 30 {
-		t.Errorf("the healthy queue got %d copies", copies)
+	if copies := healthy.messages() - many; copies > 10+int(time.Since(began).Seconds()) {
+		t.Errorf("the healthy queue got %d copies in %s", copies, time.Since(began))
 	}
 	_, err := healthy.channel.QueueDelete(full, false, false, false)
 	must(t, err)

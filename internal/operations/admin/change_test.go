@@ -327,11 +327,11 @@ func TestOutboxesShareTheRate(t *testing.T) {
 	t.Parallel()
 	first, second := newBench(t), newBench(t)
 	first.event("DEAD")
-	second.event("DEAD")
+	id := second.event("DEAD")
 	change := byFilter("redeliver", withStatus(event.Dead))
 	change.Rate = 1e-6
 	first.applyTo(change, first.preview(change).Selection, nil)
-	selection := second.preview(change).Selection
+	selection := Selection{IDs: []string{id.String()}}                    // needs no query, which the timeout could interrupt
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond) // ends a wait of days
 	defer cancel()
 	if r, err := second.Apply(ctx, change, selection, func(Result) {}); r.Changed != 0 || !errors.Is(err, errStopped) {

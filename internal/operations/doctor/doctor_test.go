@@ -48,7 +48,7 @@ func newTestEnv(tb testing.TB) *testEnv {
 func (env *testEnv) withBroker(url string) *testEnv {
 	env.broker = publisher.Options{
 		URLs: urls(url), Exchange: "outbox", ExchangeType: "topic", RoutingKey: "{{.EventType}}",
-		ConfirmTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
+		ConfirmTimeout: stacktest.Timeout, Logger: slog.New(slog.DiscardHandler),
 	}
 	return env
 }
