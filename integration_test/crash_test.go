@@ -60,7 +60,7 @@ func TestCrashOfPostgreSQLThatLosesMarks(t *testing.T) {
 			if isHidden {
 				way, flags = o.behindPooler(""), slices.Concat(longLease, []string{"--wake=none", "--scan-interval=1s"})
 			}
-			relay := way.running(failing, "OUTBOX_FAILPOINT=confirmed", "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(flags...)
+			relay := way.withVariables("OUTBOX_FAILPOINT=confirmed", "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(flags...)
 			relay.suspended()
 			o.exec("checkpoint")
 			o.suspendWALWriter()

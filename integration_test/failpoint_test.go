@@ -6,15 +6,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
-
-// failing is a build that kills itself where OUTBOX_FAILPOINT says so.
-var failing = newVariant("failing", append(detector(), "-tags=failpoints")...)
 
 // oneClaim is a number of events that fit into the first claim of a relay.
 const oneClaim = 10
@@ -48,7 +44,7 @@ func TestDeathAtEachPointOfABatch(t *testing.T) {
 			c := o.consume()
 			l := newLedger()
 			o.insert(l, "first", oneClaim)
-			o.running(failing, "OUTBOX_FAILPOINT="+test.point).relay(longLease...).dies()
+			o.withVariables("OUTBOX_FAILPOINT=" + test.point).relay(longLease...).dies()
 			if n := o.count("select count(*) from "+o.events+" where status = $1 and attempts = 1", test.left); n != oneClaim {
 				t.Errorf("%d of %d events are %s after the death", n, oneClaim, test.left)
 			}
@@ -80,7 +76,7 @@ func TestDeathWithinAMark(t *testing.T) {
 	relay := o.relay(flags...).ready()
 	held := o.holdUpdatesTo("PUBLISHED")
 	o.insert(l, "marked", 1)
-	held.await(0)
+	held.await()
 	relay.kill()
 	held.release()
 	o.allPublished()
@@ -111,12 +107,11 @@ func (o *outbox) holdUpdatesTo(status string) heldUpdates {
 	return h
 }
 
-// await returns when a statement has waited for the duration d.
-func (h heldUpdates) await(d time.Duration) {
+// await returns when a statement waits.
+func (h heldUpdates) await() {
 	h.o.tb.Helper()
 	h.o.eventually("a statement waits", func() bool {
-		return h.o.count(`select count(*) from pg_stat_activity
-			where datname = current_database() and wait_event = 'advisory' and query_start <= clock_timestamp() - $1::interval`, d) > 0
+		return h.o.count("select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'advisory'") > 0
 	})
 }
 
@@ -137,7 +132,7 @@ func TestEventThatKillsEveryRelayEndsDead(t *testing.T) {
 			o.insert(l, "innocent", 5)
 			o.insert(newLedger(), "poison", 1)
 			o.insert(l, "innocent", 40)
-			doomed := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_TYPE=poison")
+			doomed := o.withVariables("OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_TYPE=poison")
 			run := func() *process { return doomed.relay(append([]string{"--max-attempts=1"}, longLease...)...) }
 			for range deaths {
 				run().dies()

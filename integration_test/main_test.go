@@ -16,7 +16,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// binary is the path of the relay, built with the race detector where the tests are.
+// binary is the path of the relay, built with the race detector where the tests are. It kills itself where OUTBOX_FAILPOINT says so.
 var binary string
 
 // variant is another build of the relay, made when it is first asked for.
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "outbox-relay-")
 	if err == nil {
 		binary = filepath.Join(dir, "outbox-relay")
-		err = build(binary, detector()...)
+		err = build(binary, append(detector(), "-tags=failpoints")...)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "building the relay:", err)

@@ -59,14 +59,20 @@ func (o *outbox) via(databaseURL, amqpURL string) *outbox {
 	return &other
 }
 
-// running is the same outbox with relays of another build, and with these variables in their environment.
-func (o *outbox) running(v variant, variables ...string) *outbox {
+// running is the same outbox with relays of another build.
+func (o *outbox) running(v variant) *outbox {
 	o.tb.Helper()
 	other := *o
 	var err error
 	if other.binary, err = v(); err != nil {
 		o.tb.Fatal(err)
 	}
+	return &other
+}
+
+// withVariables is the same outbox with these variables in the environment of its relays.
+func (o *outbox) withVariables(variables ...string) *outbox {
+	other := *o
 	other.variables = variables
 	return &other
 }

@@ -16,7 +16,7 @@ func TestStopInABurst(t *testing.T) {
 	relay := o.relay(noScan, "--batch-size=100", "--grace=1m").ready()
 	held := o.holdUpdatesTo("PUBLISHED") // so that the burst can't be over before the signal
 	o.insert(l, "burst", 2000)
-	held.await(0)
+	held.await()
 	relay.signal(syscall.SIGTERM)
 	held.release()
 	if code := relay.exitCode(); code != 0 {

@@ -23,7 +23,7 @@ func TestSuspendedRelayOverwritesNothing(t *testing.T) {
 			c := o.consume()
 			l := newLedger()
 			o.insert(l, "first", events)
-			sleeper := o.running(failing, "OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(longLease...)
+			sleeper := o.withVariables("OUTBOX_FAILPOINT="+point, "OUTBOX_FAILPOINT_SIGNAL=STOP").relay(longLease...)
 			sleeper.suspended()
 			other := o.relay(longLease...).ready()
 			o.reconcile(l, c)
@@ -80,7 +80,7 @@ func (o *outbox) freezeInALargeClaim(way *outbox) {
 		returning id, (payload->>'number')::int, available_at`, l.reserve(2), 16<<20-1000)
 	must(o.tb, err)
 	must(o.tb, l.addRows(rows))
-	held.await(0)
+	held.await()
 	owner.signal(syscall.SIGSTOP)
 	held.release()
 	o.eventually("PostgreSQL waits for the owner", func() bool {

@@ -129,7 +129,7 @@ func TestHeartbeatsGoOnDuringASlowStatement(t *testing.T) {
 	for _, status := range []string{"PUBLISHING", "PUBLISHED"} { // a claim, and a mark
 		held := o.holdUpdatesTo(status)
 		o.insert(l, "slow", 1)
-		held.await(0)
+		held.await()
 		o.insert(l, "behind it", 1)
 		for range 3 {
 			const heartbeat = "select last_value from outbox.heartbeat"
