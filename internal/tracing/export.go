@@ -11,6 +11,11 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
+// maxTracestateSize is the size in bytes above which a span leaves out the producer's tracestate, because thousands of spans may wait in
+// memory for the collector. It is the size that https://www.w3.org/TR/trace-context/#tracestate-limits asks everybody to support. The
+// message has the header in any case.
+const maxTracestateSize = 512
+
 // producerSpanContext returns the ids of the producer's trace and span, which it reads from the event's headers traceparent and tracestate
 // (https://www.w3.org/TR/trace-context/). If these headers are missing or wrong, the result's method IsValid returns false.
 func producerSpanContext(headers []byte) trace.SpanContext {
@@ -23,6 +28,9 @@ func producerSpanContext(headers []byte) trace.SpanContext {
 	}
 	if err := json.Unmarshal(headers, &h); err != nil {
 		return trace.SpanContext{} // traceparent or tracestate is not a string
+	}
+	if len(h.Tracestate) > maxTracestateSize {
+		h.Tracestate = ""
 	}
 	carrier := propagation.MapCarrier{"traceparent": h.Traceparent, "tracestate": h.Tracestate}
 	return trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), carrier))

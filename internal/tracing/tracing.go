@@ -47,6 +47,10 @@ type Tracer struct {
 // closeTimeout is the maximum time for sending the last spans when the relay stops.
 const closeTimeout = 2 * time.Second
 
+// maxParsedSize is the maximum size in bytes of the headers and properties of an event that gets a span. Parsing JSON can take twenty
+// times its size in memory. The limit is RabbitMQ's default frame_max, so larger events can't be sent anyway.
+const maxParsedSize = 128 << 10
+
 // New starts a Tracer without waiting for the collector. It also makes OpenTelemetry's Go library use the Logger, in the whole process.
 func New(ctx context.Context, o Options) (*Tracer, error) {
 	otel.SetLogger(logr.FromSlogHandler(o.Logger.Handler()))
@@ -82,8 +86,12 @@ func (t *Tracer) Close() {
 }
 
 // RecordAttempt creates the span of an attempt to publish an event, and returns the id of the trace. It creates no span and returns "" if
-// the event has no traceparent, if the producer did not sample the trace, or if the event was not sent. Any goroutine may call it.
+// the event has no traceparent, if the producer did not sample the trace, if the event was not sent, or if its headers and properties
+// exceed maxParsedSize. Any goroutine may call it.
 func (t *Tracer) RecordAttempt(a event.Attempt) (traceID string) {
+	if len(a.Event.Headers)+len(a.Event.Properties) > maxParsedSize {
+		return ""
+	}
 	parent := producerSpanContext(a.Event.Headers)
 	if !parent.IsValid() || a.Outcome.Verdict == event.Unsent {
 		return ""

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"log/slog"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -189,5 +190,36 @@ func TestCollectorThatRefuses(t *testing.T) {
 	}
 	if !strings.Contains(logs.String(), "spans_lost=2") {
 		t.Errorf("it is not logged that the collector accepts traces again, and how many were lost:\n%s", &logs)
+	}
+}
+
+// Large headers and properties are not parsed. The test measures the whole process, so it must not run in parallel with others.
+func TestLargeEventsTakeNoMemory(t *testing.T) {
+	tracer := start(t, tracingtest.New(t).URL, new(bytes.Buffer))
+	defer tracer.Close()
+	const size = 3 << 20
+	withProperties := attempt(`{"traceparent":"`+traceparent+`-01"}`, event.Unsendable, event.Dead)
+	withProperties.Event.Properties = []byte(`{"type":[` + strings.Repeat("{},", size/3) + `{}]}`)
+	withTracestate := attempt(`{"traceparent":"`+traceparent+`-01","tracestate":"a=1`+strings.Repeat(",", size)+`"}`, event.Unsendable, event.Dead)
+	for name, a := range map[string]event.Attempt{"properties": withProperties, "tracestate": withTracestate} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		tracer.RecordAttempt(a)
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > size/2 {
+			t.Errorf("%s: %d bytes were allocated", name, allocated)
+		}
+	}
+}
+
+// A parsed tracestate keeps its whole text in memory, even if most of it is padding, for as long as the span waits for the collector.
+func TestSpanLeavesOutALongTracestate(t *testing.T) {
+	collector := tracingtest.New(t)
+	tracer := start(t, collector.URL, new(bytes.Buffer))
+	tracestate := "vendor=1" + strings.Repeat(",", 60_000)
+	tracer.RecordAttempt(attempt(`{"traceparent":"`+traceparent+`-01","tracestate":"`+tracestate+`"}`, event.Acked, event.Published))
+	closeTracer(t, tracer, collector, 1)
+	if spans := collector.Spans(); len(spans) != 1 || spans[0].TraceState != "" {
+		t.Errorf("got %v, want one span without a tracestate", spans)
 	}
 }
