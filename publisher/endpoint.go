@@ -55,9 +55,9 @@ func (o *Options) tlsConfig(uri amqp.URI) (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(uri.ServerName, uri.Host)}
 	if name := cmp.Or(o.CAFile, uri.CACertFile); name != "" {
-		pem, err := os.ReadFile(name)
+		pem, err := readFile("the CA file", name)
 		if err != nil {
-			return nil, fmt.Errorf("reading the CA file: %w", err)
+			return nil, err
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
@@ -69,11 +69,26 @@ func (o *Options) tlsConfig(uri amqp.URI) (*tls.Config, error) {
 		return nil, errors.New("a client certificate needs both a certificate file and a key file")
 	}
 	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		certPEM, certErr := readFile("the client certificate", cert)
+		keyPEM, keyErr := readFile("the key of the client certificate", key)
+		if err := cmp.Or(certErr, keyErr); err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(certPEM, keyPEM)
 		if err != nil {
 			return nil, fmt.Errorf("reading the client certificate %s and its key %s: %w", cert, key, err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return config, nil
+}
+
+// readFile returns the contents of a file. The error has the description instead of the name, because somebody may have given a private key
+// in place of the name of its file.
+func readFile(description, name string) ([]byte, error) {
+	contents, err := os.ReadFile(name)
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
+		return nil, fmt.Errorf("reading %s: %w", description, pathErr.Err)
+	}
+	return contents, err
 }

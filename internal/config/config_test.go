@@ -251,7 +251,7 @@ func TestChecks(t *testing.T) {
 		{"--amqp-ca-file=" + empty, "has no amqps:// URL"},
 		{"--amqp-cert-file=x --amqp-url=amqps://h", "needs both a certificate file and a key file"},
 		{"--amqp-key-file=x --amqp-url=amqps://h", "needs both a certificate file and a key file"},
-		{"--amqp-cert-file=/c --amqp-key-file=/k --amqp-url=amqps://h", "reading the client certificate /c and its key /k"},
+		{"--amqp-cert-file=/c --amqp-key-file=/k --amqp-url=amqps://h", "reading the client certificate: no such file"},
 		{"--config=/nowhere", "no such file"},
 	} {
 		_, err := parse(t, nil, strings.Split(test.args, " ")...)

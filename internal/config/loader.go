@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"strconv"
@@ -90,9 +91,21 @@ func (l *Loader) Err() error {
 //
 //	--max-attempts (OUTBOX_MAX_ATTEMPTS) is 0, in the environment: must be 1 to 2147483647
 //
-// reason is the part after the colon. AddProblem masks passwords in value, but not in reason. It keeps only the first problem of each flag.
+// reason is the part after the colon. AddProblem masks secrets in value, but not in reason. It keeps only the first problem of each flag.
 func (l *Loader) AddProblem(flag string, value any, reason string) {
-	l.add(l.fullName(flag), value, l.originOf(flag), reason)
+	l.add(l.fullName(flag), maskUnlessFile(flag, value), l.originOf(flag), reason)
+}
+
+// maskUnlessFile returns asterisks instead of the value of a setting such as --api-token-file, unless a file with this name exists.
+// Otherwise the value may be the secret itself, given to the wrong setting. The values of other settings are returned unchanged.
+func maskUnlessFile(flag string, value any) any {
+	if !strings.HasSuffix(flag, "-file") {
+		return value
+	}
+	if _, err := os.Stat(fmt.Sprint(value)); err != nil {
+		return "***"
+	}
+	return value
 }
 
 func (l *Loader) add(name string, value any, origin, reason string) {

@@ -96,7 +96,7 @@ func (l *Loader) addEntryProblem(index int, flag string, value any, reason strin
 			flag, value = fileFlag, file.text
 		}
 		if v, ok := e.values[flag]; ok {
-			l.add(fmt.Sprintf("%s of outbox %s", flag, formatValue(e.Name)), value, v.origin, reason)
+			l.add(fmt.Sprintf("%s of outbox %s", flag, formatValue(e.Name)), maskUnlessFile(flag, value), v.origin, reason)
 			return
 		}
 	}

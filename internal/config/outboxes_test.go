@@ -65,8 +65,8 @@ func TestWrongEntries(t *testing.T) {
 		`[{name: a, database-url: "mysql://u:s3cret@h"}]`:          `database-url of outbox "a" is "mysql://u:***@h"`,
 		`[{name: a, listen-url: "mysql://u:s3cret@h"}]`:            `listen-url of outbox "a"`,
 		`[{name: a, amqp-url: ["amqp://h", "http://u:s3cret@h"]}]`: `amqp-url of outbox "a"`,
-		`[{name: a, amqp-url-file: /missing}]`:                     `amqp-url-file of outbox "a" is "/missing", in FILE, line 1: can't be read`,
-		`[{name: a, database-url: host=h, database-url-file: f}]`:  `database-url-file of outbox "a" is "f", in FILE, line 1: must not be set together`,
+		`[{name: a, amqp-url-file: /missing}]`:                     `amqp-url-file of outbox "a" is "***", in FILE, line 1: can't be read`,
+		`[{name: a, database-url: host=h, database-url-file: f}]`:  `database-url-file of outbox "a" is "***", in FILE, line 1: must not be set together`,
 		`[{name: a}, {name: b, schema: b, listen-url: host=h}]`:    `listen-url and wake must be the same as for outbox "a"`,
 	} {
 		file := writeFile(t, "outboxes: "+list)

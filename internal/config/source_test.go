@@ -76,3 +76,36 @@ func TestWrongURLFiles(t *testing.T) {
 		}
 	}
 }
+
+// Somebody gives a setting for a file the secret itself. The test covers each such setting, and each place where it can stand.
+func TestSecretInPlaceOfAFileIsNotShown(t *testing.T) {
+	t.Parallel()
+	const token = "0123456789abcdef-s3cret"
+	existing := writeFile(t, "")
+	for flag := range flagsByName() {
+		if !strings.HasSuffix(flag, "-file") {
+			continue
+		}
+		var others []string // without these the file would not be read
+		switch flag {
+		case "amqp-ca-file":
+			others = []string{"--amqp-url=amqps://h"}
+		case "amqp-cert-file":
+			others = []string{"--amqp-url=amqps://h", "--amqp-key-file=" + existing}
+		case "amqp-key-file":
+			others = []string{"--amqp-url=amqps://h", "--amqp-cert-file=" + existing}
+		}
+		for _, arg := range []string{
+			"--" + flag + "=" + token,
+			"--config=" + writeFile(t, flag+": "+token),
+			"--config=" + writeFile(t, "outboxes: [{name: a, "+flag+": "+token+"}]"),
+		} {
+			if _, err := parse(t, nil, append(others, arg)...); err == nil || strings.Contains(err.Error(), token) {
+				t.Errorf("%s in %s: %v", flag, arg, err)
+			}
+		}
+	}
+	if _, err := parse(t, nil, "--api-token-file="+existing); err == nil || !strings.Contains(err.Error(), `is "`+existing) {
+		t.Errorf("a file that exists is not named: %v", err)
+	}
+}
