@@ -93,14 +93,15 @@ func TestHeadersOfEveryType(t *testing.T) {
 	o.add("headers", "aggregate_id, payload, headers", `'1', '{}', '{
 		"text": "é 📮", "empty": "", "true": true, "null": null, "integer": -7, "20 digits": 12345678901234567890,
 		"fraction": 0.25, "array": [1, "a", [null], {"b": false}], "object": {"in": {"side": [2.5]}},
-		"x-outbox-attempt": 99, "traceparent": "00-1-2-01"}'`)
+		"x-outbox-attempt": 99, "x-outbox": "other", "X-Outbox": "other", "X-OUTBOX-Source": "other", "x_outbox": "other", " x-outbox": "other",
+		"x-outboxes": "mine", "traceparent": "00-1-2-01"}'`)
 	got := next().Headers
 	var id string
 	must(t, o.pool.QueryRow(t.Context(), "select id from outbox.source").Scan(&id))
 	want := amqp.Table{
 		"text": "é 📮", "empty": "", "true": true, "null": nil, "integer": int64(-7),
 		"20 digits": "12345678901234567890", "fraction": 0.25, "array": []any{int64(1), "a", []any{nil}, amqp.Table{"b": false}},
-		"object": amqp.Table{"in": amqp.Table{"side": []any{2.5}}}, "traceparent": "00-1-2-01",
+		"object": amqp.Table{"in": amqp.Table{"side": []any{2.5}}}, "x-outboxes": "mine", "traceparent": "00-1-2-01",
 		"x-outbox-attempt": "1", "x-outbox-sequence": "1", "x-outbox-source": o.schema + "/" + id,
 		"x-outbox": o.schema, "x-outbox-aggregate-type": "test", "x-outbox-aggregate-id": "1",
 	}

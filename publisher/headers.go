@@ -11,9 +11,12 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// headerPrefix is the prefix of the headers that the relay adds. If an event's own headers have this prefix, they are not sent.
-// The relay's headers are all strings, because some consumers, such as Watermill, refuse other types.
-const headerPrefix = "x-outbox-"
+// The headers that the relay adds are outboxHeader and those that begin with headerPrefix. They are all strings, because some consumers,
+// such as Watermill, refuse other types.
+const (
+	outboxHeader = "x-outbox"
+	headerPrefix = outboxHeader + "-"
+)
 
 // The AMQP client for Go closes its connection if it receives more than 32 levels of arrays and objects, or one with more than 8,192 values.
 const (
@@ -22,6 +25,14 @@ const (
 )
 
 var errComplexHeaders = fmt.Errorf("its headers have more than %d levels, or more than %d values in one array or object", maxHeaderDepth, maxHeaderValues)
+
+// isRelayHeader reports whether a consumer could take a header with this name for one that the relay adds. Such headers of an event are not
+// sent, because consumers trust the relay's. Names in AMQP are exact, but many frameworks and bridges to HTTP ignore their case, spaces
+// around them, or the difference between - and _.
+func isRelayHeader(name string) bool {
+	name = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(name)), "_", "-")
+	return name == outboxHeader || strings.HasPrefix(name, headerPrefix)
+}
 
 // isBrokerHeader reports whether RabbitMQ or one of its plugins records the history of a message in this header. Events have such headers
 // if a service copies them from a message that it has received. They are not sent, because RabbitMQ trusts their contents. For example, a
@@ -49,7 +60,7 @@ func parseHeaders(object []byte) (amqp.Table, error) {
 		return amqp.Table{}, nil
 	}
 	for name, v := range members {
-		if strings.HasPrefix(name, headerPrefix) || isBrokerHeader(name) {
+		if isRelayHeader(name) || isBrokerHeader(name) {
 			delete(members, name)
 		} else if _, isArray := v.([]any); !isArray && (name == "CC" || name == "BCC") { // https://www.rabbitmq.com/docs/sender-selected
 			return nil, fmt.Errorf("its header %q: RabbitMQ accepts only an array of routing keys here", name)

@@ -69,7 +69,7 @@ func (m *message) headers() (amqp.Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	headers["x-outbox"] = m.Outbox // replaces a header of the producer
+	headers[outboxHeader] = m.Outbox
 	headers[headerPrefix+"source"] = m.Source
 	headers[headerPrefix+"aggregate-type"] = m.AggregateType
 	headers[headerPrefix+"aggregate-id"] = m.AggregateID
