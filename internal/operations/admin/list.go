@@ -72,6 +72,11 @@ var ErrCursor error = &ParamError{[]string{"the cursor does not belong to this l
 // sequence number if the filter excludes PUBLISHED events. If only few of many PUBLISHED events match, List is slow, because it reads all
 // of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
 func (o *Outbox) List(ctx context.Context, f FilterParams, p PageRequest) (*EventPage, error) {
+	return o.list(ctx, f, p, pgx.RowToStructByName[Event])
+}
+
+// list is like List, but converts each row with readEvent, which must set at least the id and the sequence number.
+func (o *Outbox) list(ctx context.Context, f FilterParams, p PageRequest, readEvent pgx.RowToFunc[Event]) (*EventPage, error) {
 	if err := errors.Join(f.Check(), CheckLimit(p.Limit)); err != nil {
 		return nil, err
 	}
@@ -88,7 +93,7 @@ func (o *Outbox) List(ctx context.Context, f FilterParams, p PageRequest) (*Even
 		return nil, ErrCursor
 	}
 	list := &EventPage{Unordered: hasNonV7IDs}
-	if list.Events, err = query(ctx, o, o.sql.ListEvents, args, pgx.RowToStructByName[Event]); err != nil {
+	if list.Events, err = query(ctx, o, o.sql.ListEvents, args, readEvent); err != nil {
 		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
 	if len(list.Events) > p.Limit {

@@ -115,7 +115,10 @@ func (o *Outbox) selectEvents(ctx context.Context, c *Change) (s Selection, ids 
 
 // listIDs is like List, but returns only the ids and the next cursor.
 func (o *Outbox) listIDs(ctx context.Context, f FilterParams, p PageRequest) (ids []string, next string, err error) {
-	list, err := o.List(ctx, f, p)
+	list, err := o.list(ctx, f, p, func(row pgx.CollectableRow) (Event, error) {
+		e, err := pgx.RowToStructByName[Event](row)
+		return Event{ID: e.ID, Sequence: e.Sequence}, err // the texts of maxLimit events could take a hundred megabytes
+	})
 	if err != nil {
 		return nil, "", err
 	}
