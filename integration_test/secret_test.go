@@ -10,30 +10,52 @@ import (
 	"testing"
 )
 
-// Tests listen only on loopback, so this one simulates a remote client with the header X-Forwarded-For.
-func TestReadinessGivesNoReasonsToStrangers(t *testing.T) {
+func TestStrangersGetNeitherReasonsNorProfiles(t *testing.T) {
 	t.Parallel()
 	const token, reason = "the-token-of-viewers", "has no outbox"
 	o := newEmptyOutbox(t, "tenant_*")
 	o.exec("create schema tenant_a")
-	relay := o.relay("--viewer-token=" + token)
+	relay := o.relay("--viewer-token="+token, "--pprof")
 	o.eventually("a local client gets the reason", func() bool {
 		_, body := relay.answer("/readyz")
 		return strings.Contains(body, reason)
 	})
 	for _, sent := range []string{"", "wrong", token} {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+relay.httpAddr+"/readyz", nil)
-		must(t, err)
-		request.Header, request.Close = http.Header{"X-Forwarded-For": {"192.0.2.1"}, "Authorization": {"Bearer " + sent}}, true
-		response, err := http.DefaultClient.Do(request)
-		must(t, err)
-		body, err := io.ReadAll(response.Body)
-		must(t, err)
-		must(t, response.Body.Close())
-		if response.StatusCode != http.StatusServiceUnavailable || strings.Contains(string(body), "tenant_a") != (sent == token) {
-			t.Errorf("with token %q: %d %s", sent, response.StatusCode, body)
+		status, body := relay.getAsStranger("/readyz", sent)
+		if status != http.StatusServiceUnavailable || strings.Contains(body, "tenant_a") != (sent == token) {
+			t.Errorf("/readyz with token %q: %d %s", sent, status, body)
+		}
+		want := http.StatusUnauthorized
+		if sent == token {
+			want = http.StatusOK
+		}
+		for _, path := range []string{"/debug/pprof/", "/debug/pprof/goroutine", "/debug/pprof/symbol"} {
+			if status, _ := relay.getAsStranger(path, sent); status != want {
+				t.Errorf("%s with token %q: status %d, want %d", path, sent, status, want)
+			}
 		}
 	}
+	if status, _ := relay.answer("/debug/pprof/"); status != http.StatusUnauthorized {
+		t.Errorf("a local client without a token gets the profiles: status %d", status)
+	}
+	o.eventually("the wrong tokens are logged", func() bool {
+		return strings.Contains(relay.log.String(), `"at":"/readyz"`) && strings.Contains(relay.log.String(), `"at":"profiles"`)
+	})
+}
+
+// getAsStranger sends a request with a token. Tests listen only on loopback, so it simulates a remote client with the header X-Forwarded-For.
+func (p *process) getAsStranger(path, token string) (status int, body string) {
+	p.tb.Helper()
+	request, err := http.NewRequestWithContext(p.tb.Context(), http.MethodGet, "http://"+p.httpAddr+path, nil)
+	must(p.tb, err)
+	request.Header = http.Header{"X-Forwarded-For": {"192.0.2.1"}, "Authorization": {"Bearer " + token}}
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	must(p.tb, err)
+	text, err := io.ReadAll(response.Body)
+	must(p.tb, err)
+	must(p.tb, response.Body.Close())
+	return response.StatusCode, string(text)
 }
 
 // tellAll has a process that still lives say once more what it has to say.

@@ -50,7 +50,7 @@ type Relay struct {
 	relay.Config
 
 	HTTPAddr        string `name:"http-addr" env:"OUTBOX_HTTP_ADDR" default:"127.0.0.1:9180" placeholder:"HOST:PORT" help:"Address of the HTTP server for the operations page, the API, metrics and health checks. If empty, there is no HTTP server."`
-	Pprof           bool   `name:"pprof" env:"OUTBOX_PPROF" help:"Serve Go's profiles under /debug/pprof/ on --http-addr."`
+	Pprof           bool   `name:"pprof" env:"OUTBOX_PPROF" help:"Serve Go's profiles under /debug/pprof/ on --http-addr. If a token is set, they need one."`
 	APIToken        string `name:"api-token" env:"OUTBOX_API_TOKEN" placeholder:"TOKEN" help:"Token for operators, who may read and change events with the API and the operations page; at least 16 characters. Set it in the environment or a file, because other users of the machine can read flags. If there is no token at all, events can be read only if --http-addr is a loopback address, and nobody can change them."`
 	APITokenFile    string `name:"api-token-file" env:"OUTBOX_API_TOKEN_FILE" placeholder:"FILE" help:"File that contains only the token for operators."`
 	ViewerToken     string `name:"viewer-token" env:"OUTBOX_VIEWER_TOKEN" placeholder:"TOKEN" help:"Token for viewers, who may read events but not change them; at least 16 characters."`

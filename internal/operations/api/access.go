@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 )
 
@@ -18,15 +17,15 @@ import (
 // page in a local browser could read events through a domain name that an attacker resolves to 127.0.0.1
 // (https://en.wikipedia.org/wiki/DNS_rebinding).
 func (s *server) requireAccess(next http.Handler) http.Handler {
+	tokens := &Tokens{Operator: s.opts.OperatorToken, Viewer: s.opts.ViewerToken, Place: "API", Logger: s.opts.Logger}
+	if tokens.AreSet() {
+		return tokens.Require(next)
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		needsToken := s.opts.OperatorToken != "" || s.opts.ViewerToken != ""
 		switch {
-		case needsToken && !hasToken(r, s.opts.OperatorToken) && !hasToken(r, s.opts.ViewerToken):
-			w.Header().Set("WWW-Authenticate", "Bearer")
-			writeError(w, &httpError{http.StatusUnauthorized, "the request needs the header Authorization: Bearer TOKEN, with the relay's --api-token or --viewer-token"})
-		case !needsToken && (!s.opts.Loopback || IsProxied(r)):
+		case !s.opts.Loopback || IsProxied(r):
 			writeError(w, &httpError{http.StatusForbidden, "other machines can reach this address, so the API is off until the relay has an --api-token (OUTBOX_API_TOKEN)"})
-		case !needsToken && !IsLoopback(r.Host):
+		case !IsLoopback(r.Host):
 			writeError(w, &httpError{http.StatusMisdirectedRequest, "the Host header must name the loopback, such as localhost"})
 		default:
 			next.ServeHTTP(w, r)
@@ -34,11 +33,9 @@ func (s *server) requireAccess(next http.Handler) http.Handler {
 	})
 }
 
-// IsTrusted reports whether a request contains one of the tokens, or comes from a user of this machine. listenAddr is the address on which
-// the server listens.
-func IsTrusted(r *http.Request, listenAddr string, tokens ...string) bool {
-	isLocal := IsLoopback(listenAddr) && IsLoopback(r.Host) && !IsProxied(r)
-	return isLocal || slices.ContainsFunc(tokens, func(token string) bool { return hasToken(r, token) })
+// IsLocal reports whether a request comes from a user of this machine. listenAddr is the address on which the server listens.
+func IsLocal(r *http.Request, listenAddr string) bool {
+	return IsLoopback(listenAddr) && IsLoopback(r.Host) && !IsProxied(r)
 }
 
 // IsLoopback reports whether host, which may include a port, is localhost or a loopback address. Only this machine can connect to these.

@@ -6,6 +6,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
+	"github.com/outbox-relay/outbox-relay/internal/operations/limit"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -27,8 +29,8 @@ type Options struct {
 	OperatorToken string // for reading and changing events; if empty, nobody can change events
 	ViewerToken   string // only for reading events; if both tokens are empty, reading requires Loopback
 	Loopback      bool   // whether the server listens on a loopback address
-	// ReadTimeout is the timeout of requests that only read. Requests that change events have no timeout, because a redelivery with a maximum
-	// rate can take hours. They end when the client disconnects.
+	// ReadTimeout is the timeout of requests that only read, including the wait for their turn. Requests that change events wait as long for
+	// their turn, but then have no timeout, because a redelivery with a maximum rate can take hours. They end when the client disconnects.
 	ReadTimeout time.Duration
 	Logger      *slog.Logger
 
@@ -38,6 +40,7 @@ type Options struct {
 type server struct {
 	opts   Options
 	outbox *admin.Outbox
+	turns  limit.OperatorTurns // shared by all outboxes
 }
 
 // maxBodySize is the maximum size of a request's body in bytes. There is room for more than ten thousand ids.
@@ -45,7 +48,7 @@ const maxBodySize = 1 << 20
 
 // New returns the handler for all paths below /api/.
 func New(opts Options) http.Handler {
-	s := &server{opts: opts}
+	s := &server{opts: opts, turns: limit.NewOperatorTurns()}
 	if opts.Outboxes == nil {
 		s.outbox = admin.New(opts.DB, opts.Schema)
 	}
@@ -55,10 +58,10 @@ func New(opts Options) http.Handler {
 // routes returns the handler of the endpoints for s.outbox.
 func (s *server) routes() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /api/status", s.readHandler(s.status))
-	mux.Handle("GET /api/events", s.readHandler(s.list))
-	mux.Handle("GET /api/held", s.readHandler(s.listHeld))
-	mux.Handle("GET /api/events/{id}", s.readHandler(s.show))
+	mux.Handle("GET /api/status", s.readHandler(s.turns.Status, s.status))
+	mux.Handle("GET /api/events", s.readHandler(s.turns.Reads, s.list))
+	mux.Handle("GET /api/held", s.readHandler(s.turns.Reads, s.listHeld))
+	mux.Handle("GET /api/events/{id}", s.readHandler(s.turns.Reads, s.show))
 	mux.Handle("POST /api/redeliver", s.changeHandler(s.change("redeliver")))
 	mux.Handle("POST /api/discard", s.changeHandler(s.change("discard")))
 	mux.Handle("POST /api/pause", s.changeHandler(s.changePause("pause")))
@@ -86,11 +89,17 @@ func badRequest(text string) error { return &httpError{http.StatusBadRequest, te
 // endpoint handles a request, and returns the response, which is then converted to JSON.
 type endpoint func(r *http.Request) (any, error)
 
-// readHandler returns the HTTP handler for an endpoint that only reads events.
-func (s *server) readHandler(f endpoint) http.Handler {
+// readHandler returns the HTTP handler for an endpoint that only reads events. Each request waits for one of turns.
+func (s *server) readHandler(turns limit.Turns, f endpoint) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), s.opts.ReadTimeout)
 		defer cancel()
+		release, err := turns.Take(ctx, s.opts.ReadTimeout)
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		defer release()
 		serveJSON(w, r.WithContext(ctx), f)
 	})
 }
@@ -102,6 +111,13 @@ func (s *server) changeHandler(f endpoint) http.Handler {
 			writeError(w, err)
 			return
 		}
+		release, err := s.turns.Changes.Take(r.Context(), s.opts.ReadTimeout)
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		defer release()
+		limit.RemoveAnswerTimeout(w)
 		r.Body = http.MaxBytesReader(w, r.Body, maxBodySize)
 		serveJSON(w, r, f)
 	})
@@ -116,8 +132,8 @@ func serveJSON(w http.ResponseWriter, r *http.Request, f endpoint) {
 	writeJSON(w, http.StatusOK, value)
 }
 
-// StatusCode returns the HTTP status code for err. If err has none of the types below, it comes from the database, and the status code is
-// 503 (Service Unavailable).
+// StatusCode returns the HTTP status code for err. If err has none of the types below, it comes from the database or is limit.ErrBusy,
+// and the status code is 503 (Service Unavailable).
 func StatusCode(err error) int {
 	if httpErr, ok := errors.AsType[*httpError](err); ok {
 		return httpErr.code
@@ -135,15 +151,18 @@ func writeError(w http.ResponseWriter, err error) {
 }
 
 func writeJSON(w http.ResponseWriter, code int, value any) {
-	body, err := json.Marshal(value)
-	if err != nil {
-		code, body = http.StatusInternalServerError, []byte(`{"error": "the answer can't be converted to JSON"}`)
+	var body bytes.Buffer
+	encoder := json.NewEncoder(&body)
+	encoder.SetEscapeHTML(false) // it would make a payload up to six times as large; the headers below keep browsers from reading it as HTML
+	if err := encoder.Encode(value); err != nil {
+		code = http.StatusInternalServerError
+		body.WriteString(`{"error": "the answer can't be converted to JSON"}` + "\n")
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(code)
-	_, _ = w.Write(append(body, '\n'))
+	_, _ = body.WriteTo(w)
 }
 
 func (s *server) status(r *http.Request) (any, error) {

@@ -9,6 +9,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -278,4 +280,25 @@ func TestPause(t *testing.T) {
 	s.want(200, "POST", "/api/resume", `{"reason": "r"}`, `"done":false`)
 	s.want(200, "GET", "/api/status", "", `"event_type":"a","os_user":"ann"`)
 	s.want(200, "POST", "/api/resume", `{"reason": "r", "event_type": "a"}`, `{"done":true,"pauses":[]}`)
+}
+
+func TestWrongTokensAreLoggedOnceAMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &testAPI{t: t}
+		s.handler = api.New(api.Options{Schema: "outbox", OperatorToken: token, Logger: slog.New(slog.NewTextHandler(&s.log, nil))})
+		s.want(401, "GET", "/api/status", "", "token", "Authorization", "") // no token is not a wrong one
+		for range 200 {
+			s.want(401, "GET", "/api/status", "", "token", "Authorization", "Bearer guessed")
+		}
+		time.Sleep(time.Minute)
+		s.want(401, "GET", "/api/status", "", "token", "Authorization", "Bearer guessed")
+		log := s.log.String()
+		if strings.Count(log, `msg="wrong token" at=API client=`) != 2 || !strings.Contains(log, "total=1\n") || !strings.Contains(log, "total=201\n") {
+			t.Errorf("want a line for the first and for the last, got:\n%s", log)
+		}
+		if strings.Contains(log, "guessed") {
+			t.Errorf("the token is in the log: %s", log)
+		}
+	})
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -58,7 +57,10 @@ func decodeBody(r *http.Request, request any) error {
 	if err == nil {
 		decoder := json.NewDecoder(bytes.NewReader(body))
 		decoder.DisallowUnknownFields()
-		err = cmp.Or(decoder.Decode(request), json.Unmarshal(body, &members))
+		err = decoder.Decode(request)
+	}
+	if err == nil { // only now, because a body of another shape could take fifty times its size in memory
+		err = json.Unmarshal(body, &members)
 	}
 	if err != nil {
 		return badRequest("the body is not as described in docs/operations-page.md: " + err.Error())

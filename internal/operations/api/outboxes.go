@@ -17,7 +17,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.opts.Outboxes != nil && !q.Has("outbox") && r.Method == http.MethodGet && r.URL.Path == "/api/status" {
-		writeJSON(w, http.StatusOK, map[string]any{"outboxes": doctor.Summarize(s.opts.Outboxes.Read(r.Context()))})
+		s.readHandler(s.turns.Status, s.listOutboxes).ServeHTTP(w, r)
 		return
 	}
 	chosen, err := s.chooseOutbox(q["outbox"])
@@ -26,6 +26,11 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	chosen.routes().ServeHTTP(w, r)
+}
+
+// listOutboxes returns a summary of each outbox, the worst first.
+func (s *server) listOutboxes(r *http.Request) (any, error) {
+	return map[string]any{"outboxes": doctor.Summarize(s.opts.Outboxes.Read(r.Context()))}, nil
 }
 
 // chooseOutbox returns the server for one request. names contains the values of the parameter "outbox".
@@ -46,7 +51,7 @@ func (s *server) chooseOutbox(names []string) (*server, error) {
 	if o.DB == nil {
 		return nil, &httpError{http.StatusServiceUnavailable, "the outbox is not served: " + o.DatabaseProblem}
 	}
-	chosen := &server{opts: s.opts}
+	chosen := &server{opts: s.opts, turns: s.turns}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
 	chosen.outbox = admin.New(o.DB, o.Schema)
 	chosen.outbox.Name = o.Name

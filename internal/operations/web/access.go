@@ -31,7 +31,7 @@ func (s *server) protect(next http.Handler) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Referrer-Policy", "same-origin") // with no-referrer, browsers would send forms with "Origin: null", as if from another site
 		h.Set("Cache-Control", "no-store")
-		if !s.hasTokens() && s.opts.Loopback && !api.IsLoopback(r.Host) {
+		if !s.tokens.AreSet() && s.opts.Loopback && !api.IsLoopback(r.Host) {
 			s.renderError(w, r, api.NewError(http.StatusMisdirectedRequest, "Without a token this page answers only if the address names this "+
 				"machine, such as localhost. To open it from elsewhere, start the relay with --api-token."))
 			return
@@ -78,7 +78,6 @@ func (s *server) showSignIn(w http.ResponseWriter, r *http.Request) {
 
 // signIn sets the cookie of a new session if the token in the form is right.
 func (s *server) signIn(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, 64<<10) // because everybody who can connect may send this form
 	token, next := strings.TrimSpace(r.PostFormValue("token")), safeTarget(r.PostFormValue("next"))
 	for _, l := range s.logins() {
 		if api.TokensEqual(token, l.token) {
@@ -88,12 +87,12 @@ func (s *server) signIn(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	s.opts.Logger.Warn("wrong token at the operations page", "client", r.RemoteAddr)
+	s.tokens.LogWrong(r)
 	chans.Sleep(r.Context(), wrongTokenDelay, nil)
 	s.render(w, r, http.StatusForbidden, "sign-in", signInData{Next: next, Wrong: true})
 }
 
-// signOut deletes the cookie of the session.
+// signOut deletes the cookie of the session from the browser. A copy of it stays valid, because relays do not store sessions.
 func (s *server) signOut(w http.ResponseWriter, r *http.Request) {
 	setCookie(w, r, "", -1)
 	redirect(w, r, "sign-in")

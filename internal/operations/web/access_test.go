@@ -46,13 +46,16 @@ func TestSignIn(t *testing.T) {
 			t.Errorf("next=%s leads to %s", next, b.url)
 		}
 	}
+	if !strings.Contains(b.log.String(), `msg="wrong token" at="operations page"`) {
+		t.Errorf("the wrong token is not reported: %s", b.log.String())
+	}
 	if strings.Contains(b.log.String(), "token-of") {
 		t.Errorf("a token is in the log: %s", b.log.String())
 	}
 }
 
 // TestLargeForm checks that people without a token can't fill the relay's disk with uploads. In its form, the token comes after more than
-// maxBodySize bytes.
+// maxSignInSize bytes.
 func TestLargeForm(t *testing.T) {
 	t.Parallel()
 	b := newTestPage(t).open("", nil)

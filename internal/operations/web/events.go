@@ -68,5 +68,5 @@ func (s *server) events(r *http.Request) (any, error) {
 
 // findEvent redirects to the view of the event whose id the user has entered. That view checks the id.
 func (s *server) findEvent(w http.ResponseWriter, r *http.Request) {
-	redirect(w, r, outboxURL(s.name)+"events/"+url.PathEscape(strings.TrimSpace(r.FormValue("id"))))
+	redirect(w, r, outboxURL(s.name)+"events/"+url.PathEscape(strings.TrimSpace(r.URL.Query().Get("id"))))
 }

@@ -52,7 +52,7 @@ func (s *server) serveOutbox(w http.ResponseWriter, r *http.Request) {
 	}
 	outbox := admin.New(o.DB, o.Schema)
 	outbox.Name = o.Name
-	chosen := &server{opts: s.opts, name: o.Name, outbox: outbox, overviewReads: s.overviewReads}
+	chosen := &server{opts: s.opts, name: o.Name, outbox: outbox, overviewReads: s.overviewReads, turns: s.turns, tokens: s.tokens}
 	chosen.opts.DB, chosen.opts.Schema, chosen.opts.Logger = o.DB, o.Schema, s.opts.Logger.With("outbox", o.Name)
 	mux := http.NewServeMux()
 	chosen.handleViews(mux, outboxPrefix)

@@ -63,7 +63,7 @@ func setCookie(w http.ResponseWriter, r *http.Request, value string, maxAge int)
 // readSession returns the session of the user who sent the request. The role of a user who has not signed in is nobody. But if the relay
 // has no tokens, users on the same machine are viewers.
 func (s *server) readSession(r *http.Request) session {
-	if !s.hasTokens() && s.opts.Loopback && api.IsLoopback(r.Host) && !api.IsProxied(r) {
+	if !s.tokens.AreSet() && s.opts.Loopback && api.IsLoopback(r.Host) && !api.IsProxied(r) {
 		return session{role: viewer}
 	}
 	for _, cookie := range r.CookiesNamed(cookieName) {
@@ -76,6 +76,3 @@ func (s *server) readSession(r *http.Request) session {
 	}
 	return session{}
 }
-
-// hasTokens reports whether the relay has a token, so that users have to sign in.
-func (s *server) hasTokens() bool { return len(s.logins()) > 0 }

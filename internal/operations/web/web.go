@@ -19,6 +19,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
+	"github.com/outbox-relay/outbox-relay/internal/operations/limit"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
@@ -35,6 +36,8 @@ type server struct {
 	outbox        *admin.Outbox       // nil in the server that lists many outboxes
 	name          string              // of the outbox, if it is one of many
 	overviewReads *singleflight.Group // lets requests for the overview share the result if they arrive at the same time
+	turns         limit.OperatorTurns // shared by all outboxes
+	tokens        *api.Tokens         // shared by all outboxes
 }
 
 const (
@@ -42,6 +45,8 @@ const (
 	timeoutMessage = "PostgreSQL did not answer in time. Perhaps a migration locks the table, or slow searches use all connections of this page."
 	// maxBodySize is the maximum size of a form in bytes. There is room for more than ten thousand ids.
 	maxBodySize = 1 << 20
+	// maxSignInSize is the maximum size in bytes of the forms to sign in and out. It is small because their requests wait for no turn.
+	maxSignInSize = 8 << 10
 )
 
 //go:embed static
@@ -64,16 +69,19 @@ func parseTemplates(names ...string) map[string]*template.Template {
 
 // New returns the handler for the path / and for all paths below /ui/.
 func New(opts Options) http.Handler {
-	s := &server{opts: opts, overviewReads: new(singleflight.Group)}
+	s := &server{
+		opts: opts, overviewReads: new(singleflight.Group), turns: limit.NewOperatorTurns(),
+		tokens: &api.Tokens{Operator: opts.OperatorToken, Viewer: opts.ViewerToken, Place: "operations page", Logger: opts.Logger},
+	}
 	mux := http.NewServeMux()
 	redirectToPage := func(w http.ResponseWriter, r *http.Request) { redirect(w, r, "") }
 	mux.HandleFunc("GET /{$}", redirectToPage)
 	mux.HandleFunc("GET /ui", redirectToPage)
 	mux.HandleFunc("GET /ui/sign-in", s.showSignIn)
-	mux.HandleFunc("POST /ui/sign-in", s.signIn)
-	mux.Handle("POST /ui/sign-out", s.formHandler(viewer, s.signOut))
+	mux.Handle("POST /ui/sign-in", http.MaxBytesHandler(http.HandlerFunc(s.signIn), maxSignInSize))
+	mux.Handle("POST /ui/sign-out", http.MaxBytesHandler(s.requireRole(viewer, s.formHandler(s.signOut)), maxSignInSize))
 	if opts.Outboxes != nil {
-		mux.Handle("GET /ui/{$}", s.viewHandler("outboxes", s.outboxes))
+		mux.Handle("GET /ui/{$}", s.viewHandler("outboxes", s.turns.Status, s.outboxes))
 		mux.Handle(outboxPrefix, s.requireRole(viewer, s.serveOutbox))
 		mux.HandleFunc("GET /ui/outboxes/{outbox}", func(w http.ResponseWriter, r *http.Request) { redirect(w, r, outboxURL(r.PathValue("outbox"))) })
 	} else {
@@ -88,29 +96,35 @@ func New(opts Options) http.Handler {
 // handleViews adds the views and forms of s.outbox to mux, below the path prefix.
 func (s *server) handleViews(mux *http.ServeMux, prefix string) {
 	get, post := "GET "+prefix, "POST "+prefix
-	mux.Handle(get+"{$}", s.viewHandler("overview", s.overview))
-	mux.Handle(get+"events", s.viewHandler("events", s.events))
-	mux.Handle(get+"events/{id}", s.viewHandler("event", s.event))
+	mux.Handle(get+"{$}", s.viewHandler("overview", s.turns.Status, s.overview))
+	mux.Handle(get+"events", s.viewHandler("events", s.turns.Reads, s.events))
+	mux.Handle(get+"events/{id}", s.viewHandler("event", s.turns.Reads, s.event))
 	mux.Handle(get+"find", s.requireRole(viewer, s.findEvent))
-	mux.Handle(get+"failures", s.viewHandler("failures", s.failures))
-	mux.Handle(get+"audit", s.viewHandler("audit", s.audit))
-	mux.Handle(get+"held", s.viewHandler("held", s.held))
-	mux.Handle(get+"pauses", s.viewHandler("pauses", s.pauses))
-	mux.Handle(post+"pause", s.formHandler(operator, s.pauseHandler("pause")))
-	mux.Handle(post+"resume", s.formHandler(operator, s.pauseHandler("resume")))
-	mux.Handle(get+"change", s.requireRole(operator, s.viewHandler("change", s.preview).ServeHTTP))
-	mux.Handle(post+"change", s.formHandler(operator, s.change))
+	mux.Handle(get+"failures", s.viewHandler("failures", s.turns.Reads, s.failures))
+	mux.Handle(get+"audit", s.viewHandler("audit", s.turns.Reads, s.audit))
+	mux.Handle(get+"held", s.viewHandler("held", s.turns.Reads, s.held))
+	mux.Handle(get+"pauses", s.viewHandler("pauses", s.turns.Reads, s.pauses))
+	mux.Handle(post+"pause", s.changeHandler(s.pauseHandler("pause")))
+	mux.Handle(post+"resume", s.changeHandler(s.pauseHandler("resume")))
+	mux.Handle(get+"change", s.requireRole(operator, s.viewHandler("change", s.turns.Reads, s.preview).ServeHTTP))
+	mux.Handle(post+"change", s.changeHandler(s.change))
 }
 
 func (s *server) renderNotFound(w http.ResponseWriter, r *http.Request) {
 	s.renderError(w, r, api.NewError(http.StatusNotFound, "There is no such page."))
 }
 
-// viewHandler returns the handler of a view. load returns the data for the view's template.
-func (s *server) viewHandler(name string, load func(r *http.Request) (any, error)) http.Handler {
+// viewHandler returns the handler of a view. Each request waits for one of turns. load returns the data for the view's template.
+func (s *server) viewHandler(name string, turns limit.Turns, load func(r *http.Request) (any, error)) http.Handler {
 	return s.requireRole(viewer, func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), s.opts.ReadTimeout)
 		defer cancel()
+		release, err := turns.Take(ctx, s.opts.ReadTimeout)
+		if err != nil {
+			s.renderError(w, r, err)
+			return
+		}
+		defer release()
 		data, err := load(r.WithContext(ctx))
 		if err != nil {
 			s.renderError(w, r, err)
@@ -120,10 +134,23 @@ func (s *server) viewHandler(name string, load func(r *http.Request) (any, error
 	})
 }
 
-// formHandler returns a handler that calls handle if the form contains the secret of the user's session, which other sites do not know, and
-// the user has at least the role minRole.
-func (s *server) formHandler(minRole Role, handle http.HandlerFunc) http.Handler {
-	return s.requireRole(minRole, func(w http.ResponseWriter, r *http.Request) {
+// changeHandler returns the handler of a form that only operators may send.
+func (s *server) changeHandler(handle http.HandlerFunc) http.Handler {
+	return s.requireRole(operator, func(w http.ResponseWriter, r *http.Request) {
+		release, err := s.turns.Changes.Take(r.Context(), s.opts.ReadTimeout)
+		if err != nil {
+			s.renderError(w, r, err)
+			return
+		}
+		defer release()
+		limit.RemoveAnswerTimeout(w)
+		s.formHandler(handle)(w, r)
+	})
+}
+
+// formHandler returns a handler that calls handle if the form contains the secret of the user's session, which other sites do not know.
+func (s *server) formHandler(handle http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		if err := r.ParseForm(); err != nil {
 			s.renderError(w, r, api.NewError(http.StatusBadRequest, "The form can't be read: "+err.Error()))
 			return
@@ -138,7 +165,7 @@ func (s *server) formHandler(minRole Role, handle http.HandlerFunc) http.Handler
 			return
 		}
 		handle(w, r)
-	})
+	}
 }
 
 // requireRole returns a handler that calls handle if the user has at least the role minRole.
@@ -192,7 +219,7 @@ func (s *server) newLayoutData(r *http.Request, view string, data any) *layoutDa
 	user := s.readSession(r)
 	page := &layoutData{
 		View: view, Home: rootURL(r), Root: rootURL(r) + outboxURL(s.name), Outbox: s.name,
-		Role: user.role, CSRFToken: user.csrfToken, HasTokens: s.hasTokens(), Now: time.Now().UTC(), Data: data,
+		Role: user.role, CSRFToken: user.csrfToken, HasTokens: s.tokens.AreSet(), Now: time.Now().UTC(), Data: data,
 	}
 	if s.outbox != nil {
 		page.Schema = s.opts.Schema
