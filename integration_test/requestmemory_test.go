@@ -11,8 +11,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/outbox-relay/outbox-relay/internal/stack"
 )
 
 // chartMemoryLimit is the memory that the Helm chart allows, in MiB.
@@ -49,9 +47,7 @@ func TestTracesDoNotUseUpMemory(t *testing.T) {
 			o := newOutbox(t)
 			o.exec("insert into " + o.events + ` (aggregate_type, aggregate_id, event_type, payload, headers, properties)
 				select 'test', '1', 'traced', '{}', ` + test.headersAndProperties + " from generate_series(1, " + strconv.Itoa(test.events) + ")")
-			port, err := stack.FreePort()
-			must(t, err)
-			collector, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port)) // it never answers
+			collector, err := net.Listen("tcp", "127.0.0.1:0") // it never answers
 			must(t, err)
 			defer func() { _ = collector.Close() }()
 			relay := o.running(plain).relay("--lease=10m", "--otlp-endpoint=http://"+collector.Addr().String()).ready()

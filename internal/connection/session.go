@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -28,6 +29,9 @@ func PrepareSessions(c *pgx.ConnConfig) {
 	maps.Copy(c.RuntimeParams, sessionParams)
 	first := c.AfterConnect
 	c.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		// pgx's ConnectTimeout does not cover this hook. But a pooler accepts connections even if the server behind it is frozen.
+		ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.ConnectTimeout, Timeout))
+		defer cancel()
 		if first != nil {
 			if err := first(ctx, conn); err != nil {
 				return err

@@ -24,6 +24,7 @@ type Proxy struct {
 	changed  sync.Cond    // signals that a connection was closed or is no longer stalled
 	listener net.Listener // nil after Cut
 	stalled  Direction    // in which nothing is forwarded on new connections
+	stallAt  []byte       // a connection stalls when this text is about to be forwarded; nil if none does
 	conns    map[*proxyConn]struct{}
 	accepted int // number of connections that were accepted so far
 }
@@ -113,6 +114,13 @@ func (p *Proxy) StallListeners() {
 	p.stallOpen(bothWays, true)
 }
 
+// StallAt stalls each connection from now on as soon as its data contains text, such as a part of a statement.
+func (p *Proxy) StallAt(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stallAt = []byte(text)
+}
+
 // stallOpen stalls the open connections, or only those that listen for notifications. The caller has locked p.mu.
 func (p *Proxy) stallOpen(d Direction, listenersOnly bool) {
 	for c := range p.conns {
@@ -127,6 +135,7 @@ func (p *Proxy) Resume() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stalled = 0
+	p.stallAt = nil
 	for c := range p.conns {
 		c.stalled = 0
 	}
@@ -219,12 +228,15 @@ func (p *Proxy) forward(c *proxyConn, d Direction, to, from net.Conn) {
 }
 
 // awaitResume waits while the connection is stalled. It returns false if the connection was closed. The parameter data will be forwarded
-// next; awaitResume looks for a LISTEN in it.
+// next; awaitResume looks for a LISTEN in it, and for the text of StallAt.
 func (p *Proxy) awaitResume(c *proxyConn, d Direction, data []byte) bool {
 	listens := bytes.Contains(data, []byte(`listen "`))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.listens = c.listens || listens
+	if p.stallAt != nil && bytes.Contains(data, p.stallAt) {
+		c.stalled = bothWays
+	}
 	for c.stalled&d != 0 && !c.closed {
 		p.changed.Wait()
 	}

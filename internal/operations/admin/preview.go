@@ -162,6 +162,10 @@ type redeliveryRisks struct {
 // redeliveryWarnings returns warnings about events that consumers would handle a second time, or after newer events. It also warns if
 // events would reach other queues than the user may expect. It checks only the events in ids.
 func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []string, queue *string) ([]string, error) {
+	// The statement reads the inbox, which any consumer can lock for as long as it likes.
+	if err := checkTablesNotLocked(ctx, o.db, o.schema, []string{"inbox"}, false); err != nil {
+		return nil, err
+	}
 	args := pgx.StrictNamedArgs{"event_ids": ids, "max_later": maxLaterEvents}
 	risks, err := queryRow(ctx, o, o.sql.RedeliveryWarnings, args, pgx.RowToStructByName[redeliveryRisks])
 	if err != nil {

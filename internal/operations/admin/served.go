@@ -100,7 +100,12 @@ func (e *LockError) Error() string { return "table " + e.Table + " is locked by 
 // CheckNotLocked returns a *LockError at once if readers of the outbox, or with toWrite writers, would have to wait for a lock. Waiting with a
 // timeout instead would take too long, because one transaction may have locked hundreds of outboxes.
 func CheckNotLocked(ctx context.Context, db sql.Database, schema string, toWrite bool) error {
-	args := pgx.StrictNamedArgs{"schema": schema, "to_write": toWrite}
+	return checkTablesNotLocked(ctx, db, schema, []string{"events", "schema_version", "pauses", "relays", "owner", "audit"}, toWrite)
+}
+
+// checkTablesNotLocked is like CheckNotLocked, for the given tables and views of the schema.
+func checkTablesNotLocked(ctx context.Context, db sql.Database, schema string, tables []string, toWrite bool) error {
+	args := pgx.StrictNamedArgs{"schema": schema, "tables": tables, "to_write": toWrite}
 	lock, err := sql.QueryOne(ctx, db, sql.ForDatabase().FindLock, args, pgx.RowToStructByName[LockError])
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):

@@ -88,6 +88,11 @@ const ownerRemedy = "connect as the role that owns the schema, or as the owner o
 
 // tryMigration makes one attempt to migrate an outbox.
 func tryMigration(ctx context.Context, conn *pgx.Conn, o *outbox, m *sql.Migrator) error {
+	if o.isOneOfMany { // a migration bypasses the tracers of pgx, and so statementDeadline
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statementTimeout)
+		defer cancel()
+	}
 	if o.isOneOfMany && o.isMatch() { // the search may be minutes old, and the migration would create a dropped schema again
 		if found, err := findSchemas(ctx, conn, o); len(found) == 0 {
 			return cmp.Or(err, errSchemaDropped)

@@ -45,6 +45,9 @@ func (f *OutboxFlags) findOutboxes(ctx context.Context) ([]*outbox, error) {
 		e := &f.ChosenEntries[i]
 		o := &outbox{name: e.OutboxName(e.Schema), schema: e.Schema, entry: e, isOneOfMany: f.IsMany}
 		o.connConfig, o.err = singleConnConfig(e.Database.PoolConfig())
+		if f.IsMany && o.err == nil {
+			o.connConfig.Tracer = statementDeadline{}
+		}
 		switch {
 		case !f.IsMany:
 			o.name, o.schema = orEmpty(f.Outbox), f.ChosenSchema
@@ -144,7 +147,11 @@ const (
 // of connecting, in the outboxes. Several goroutines call work at the same time, and no server waits for another one.
 func forEach[T any](ctx context.Context, outboxes []*outbox, work func(context.Context, *pgx.Conn, *outbox) (T, error)) []T {
 	results := make([]T, len(outboxes))
-	visit := func(conn *pgx.Conn, o *outbox) { results[slices.Index(outboxes, o)], o.err = work(ctx, conn, o) }
+	visit := func(conn *pgx.Conn, o *outbox) {
+		result, err := work(ctx, conn, o)
+		results[slices.Index(outboxes, o)] = result
+		o.err = explainTimeout(err)
+	}
 	byServer := map[string][]*outbox{}
 	for _, o := range outboxes {
 		if o.err == nil {
