@@ -51,7 +51,8 @@ func TestTracesDoNotUseUpMemory(t *testing.T) {
 			must(t, err)
 			defer func() { _ = collector.Close() }()
 			relay := o.running(plain).relay("--lease=10m", "--otlp-endpoint=http://"+collector.Addr().String()).ready()
-			o.eventually("all are DEAD", func() bool { return o.finished() == test.events && relay.metric("outbox_in_flight_events") == 0 })
+			// The relay counts an event after it has traced it.
+			o.eventually("all are counted as DEAD", func() bool { return relay.metric("outbox_dead_total") == float64(test.events) })
 			relay.wantWithinChartLimit()
 		})
 	}
