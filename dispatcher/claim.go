@@ -25,13 +25,13 @@ const (
 // flight is an event in flight.
 type flight struct {
 	scanner.Claimed
-	reason Reason
-	key    *key // nil if it has no ordering key
+	reason Reason // why the relay looked for events when it found this one
+	key    *key   // nil if it has no ordering key
 
 	mark      scanner.Mark  // has only the ids until the loop has decided what becomes of the event
 	outcome   event.Outcome // valid if outcomeAt is not zero
 	outcomeAt time.Time
-	retryAt   time.Time // when to try the mark again that the database has refused; zero if it has not
+	retryAt   time.Time // when to retry the mark; zero unless the database has refused it
 }
 
 // claim runs one claim if there is a reason and room for it, and reports whether it did.
@@ -146,45 +146,64 @@ func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
 	for lane, dueIn := range claim.DueIn {
 		t.dueAt[lane] = t.now.Add(dueIn)
 	}
-	switch found := len(claim.Events) + len(claim.Skipped); {
-	case found == r.MaxEvents:
-		t.claimSize = min(max(t.claimSize, 2*found), t.opts.BatchSize)
-	case claim.MoreNew || claim.MoreWaiting:
-		t.claimSize = min(max(2*found, 1), t.opts.BatchSize)
-	}
+	t.adjustClaimSize(r, claim)
 	switch search := r.Search.(type) {
 	case scanner.GateSearch:
 		t.gates.searched(search, claim)
 	case scanner.KeySearch:
 		t.keys.searched(search, claim)
-	case scanner.IDSearch:
-		defer t.handleRetries(search, claim) // after admit, so that their keys are never free in between
 	}
-	t.skip(claim.Skipped)
-	newEvents, reason := 0, t.reasonForNew()
-	for i := range claim.Events {
-		e := &claim.Events[i]
-		if f := t.inFlight[e.ID]; f != nil { // claimed again because its lease has expired, but it is still in flight
-			f.mark.ClaimID = claim.ID
-			continue
-		}
-		f := &flight{Claimed: *e, reason: ReasonDue, mark: scanner.Mark{ID: e.ID, ClaimID: claim.ID}}
-		switch e.WaitedFor {
-		case scanner.ForRelay:
-			f.reason = reason
-			newEvents++
-		case scanner.ForCapacity, scanner.ForResume:
-			f.reason = ReasonBulk
-		}
-		t.admit(f)
-	}
-	if _, byID := r.Search.(scanner.IDSearch); !byID {
+
+	t.skip(claim.Skipped) // before admitAll, so that the skipped events hold the later ones of their keys
+	reason := t.reasonForNew()
+	newEvents := t.admitAll(claim, reason)
+	if ids, byID := r.Search.(scanner.IDSearch); byID {
+		t.handleRetries(ids, claim) // after admitAll, so that the keys of these events are never free in between
+	} else {
 		t.planNextPoll(claim, newEvents, r.LookAhead)
 	}
+
 	if len(claim.Events) > 0 {
 		t.opts.Metrics.InFlight.Set(float64(len(t.inFlight)))
 		t.opts.Logger.Debug("claimed", "claim_id", claim.ID, "events", len(claim.Events), "wake", reason)
 	}
+}
+
+// adjustClaimSize sets the maximum number of events in the next claim.
+func (t *term) adjustClaimSize(r *scanner.Request, claim *scanner.Claim) {
+	found := len(claim.Events) + len(claim.Skipped)
+	switch {
+	case found == r.MaxEvents: // the claim was full
+		t.claimSize = max(t.claimSize, 2*found)
+	case claim.MoreNew || claim.MoreWaiting: // no more events fit the limit on bytes
+		t.claimSize = max(2*found, 1)
+	}
+	t.claimSize = min(t.claimSize, t.opts.BatchSize)
+}
+
+// admitAll calls admit for each event of a claim, in the order of their sequence numbers. It returns how many of them were new, and gives
+// these the reason reasonForNew.
+func (t *term) admitAll(claim *scanner.Claim, reasonForNew Reason) (newEvents int) {
+	for i := range claim.Events {
+		e := &claim.Events[i]
+		// An event in flight is claimed again if its lease has expired, or if somebody has set its status back. It is not sent again.
+		if f := t.inFlight[e.ID]; f != nil {
+			f.mark.ClaimID = claim.ID
+			continue
+		}
+		f := &flight{Claimed: *e, mark: scanner.Mark{ID: e.ID, ClaimID: claim.ID}}
+		switch e.WaitedFor {
+		case scanner.ForRelay:
+			f.reason = reasonForNew
+			newEvents++
+		case scanner.ForCapacity, scanner.ForResume:
+			f.reason = ReasonBulk
+		default:
+			f.reason = ReasonDue
+		}
+		t.admit(f)
+	}
+	return newEvents
 }
 
 // admit decides whether a claimed event is sent, or has to wait.

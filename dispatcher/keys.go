@@ -19,15 +19,15 @@ const (
 // Claims find the events of a key in order. So each earlier event is finished, is in flight, was skipped, or waits in the table.
 type keys struct {
 	active   map[string]*key     // the keys with events in flight, or with skipped ones
-	sendable []*key              // those whose queue the loop sends next
+	sendable []*key              // the keys whose queue the loop sends next
 	toSearch map[string]struct{} // keys whose held events may be free to go on
-	starts   map[string]int64    // for scanner.Request.KeyStarts
+	starts   map[string]int64    // for busy keys: a sequence number below which none of their events waits; see moveStart
 }
 
 // key is the state of an active ordering key.
 type key struct {
 	name      string
-	events    int       // in flight or skipped
+	events    int       // number of its events that are in flight or skipped
 	queue     []*flight // events that wait in memory, in the order in which they are sent
 	isSending bool      // whether a batch of its events is out, or is about to be sent
 	stop      int64     // lowest sequence number of its events that were skipped or have to wait; all later ones are held
@@ -52,7 +52,8 @@ func (ks *keys) acquire(name string) *key {
 
 // release forgets a key after its last event. From then on the table tells whether its events have to wait.
 func (ks *keys) release(k *key) {
-	if k.events--; k.events > 0 {
+	k.events--
+	if k.events > 0 {
 		return
 	}
 	delete(ks.active, k.name)
@@ -63,7 +64,8 @@ func (ks *keys) release(k *key) {
 
 // stopAt holds the events of a key that come after a sequence number.
 func (ks *keys) stopAt(k *key, sequence int64) {
-	k.stop, k.hasWaited = min(k.stop, sequence), true
+	k.stop = min(k.stop, sequence)
+	k.hasWaited = true
 	if start, ok := ks.starts[k.name]; ok {
 		ks.starts[k.name] = min(start, sequence)
 	}
@@ -79,24 +81,34 @@ func (ks *keys) passOver(k *key, sequence int64) {
 }
 
 // mustWaitForKey reports whether a claimed event has to be held in the table.
+//
+// It is enough to look at the last earlier event that holds the key. If that one is in flight, it has passed the same test. Either it is
+// sent before f, or it has set the key's stop.
 func (t *term) mustWaitForKey(f *flight) bool {
-	waitsInTable := f.Earlier.Valid && t.inFlight[f.Earlier.UUID] == nil
-	return waitsInTable || f.Sequence > f.key.stop || len(f.key.queue) >= maxQueue
+	earlierWaitsInTable := f.Earlier.Valid && t.inFlight[f.Earlier.UUID] == nil
+	earlierHasStopped := f.Sequence > f.key.stop
+	isQueueFull := len(f.key.queue) >= maxQueue
+	return earlierWaitsInTable || earlierHasStopped || isQueueFull
 }
 
 // enqueue lets an event be sent after the events of its key that are in flight.
 func (t *term) enqueue(f *flight) {
 	t.keys.moveStart(f)
 	k := f.key
-	k.queue, k.hasMoved, k.hasWaited = append(k.queue, f), true, k.hasWaited || f.HoldsKey
+	k.queue = append(k.queue, f)
+	k.hasMoved = true
+	if f.HoldsKey {
+		k.hasWaited = true
+	}
 	if !k.isSending {
-		k.isSending, t.keys.sendable = true, append(t.keys.sendable, k)
+		t.continueKey(k)
 	}
 }
 
-// continueKey is called when the batch of a key has ended.
+// continueKey lets the loop send the queue of a key, if there is one. No batch of the key may be out.
 func (t *term) continueKey(k *key) {
-	if k.isSending = len(k.queue) > 0; k.isSending {
+	k.isSending = len(k.queue) > 0
+	if k.isSending {
 		t.keys.sendable = append(t.keys.sendable, k)
 	}
 }
@@ -117,11 +129,13 @@ func (ks *keys) search(limit int) scanner.Search {
 			break
 		}
 		delete(ks.toSearch, name)
-		if k := ks.active[name]; k != nil { // release adds it again
-			k.hasMoved, k.hasWaited = true, true
+		if k := ks.active[name]; k != nil { // it is too early to search, so let release add the key again
+			k.hasMoved = true
+			k.hasWaited = true
 			continue
 		}
-		search.Keys, search.Starts = append(search.Keys, name), append(search.Starts, ks.starts[name])
+		search.Keys = append(search.Keys, name)
+		search.Starts = append(search.Starts, ks.starts[name])
 	}
 	if len(search.Keys) == 0 {
 		return nil
@@ -139,16 +153,21 @@ func (ks *keys) searched(search scanner.KeySearch, claim *scanner.Claim) {
 	}
 }
 
-// moveStart records the sequence number at which searches for a key's waiting events can start. Such a search skips older index entries,
-// which vacuum can't remove while an old snapshot is open. Beyond maxKeyStarts keys, moveStart forgets a random one.
+// moveStart is called for an event that is about to be sent. It records the sequence number at which searches for the waiting events of its
+// key can start. Such a search skips older index entries, which vacuum can't remove while an old snapshot is open.
+//
+// Only keys whose events wait for each other have many such entries, so only they get a start. Beyond maxKeyStarts keys, moveStart forgets
+// a random one. That is safe, because a key without a start is searched from 0.
 func (ks *keys) moveStart(f *flight) {
 	start, isKnown := ks.starts[f.OrderingKey]
-	if !f.Earlier.Valid {
+	isBusy := f.Earlier.Valid || f.WaitedFor == scanner.ForKey
+	if !isKnown && !isBusy {
+		return
+	}
+	if !f.Earlier.Valid { // no earlier event waits in the table; if one has to later, stopAt moves the start back
 		start = min(f.Sequence, f.key.stop)
 	}
-	if isKnown || f.Earlier.Valid || f.WaitedFor == scanner.ForKey {
-		ks.starts[f.OrderingKey] = start
-	}
+	ks.starts[f.OrderingKey] = start
 	for other := range ks.starts {
 		if len(ks.starts) <= maxKeyStarts {
 			return

@@ -20,45 +20,63 @@ type batch struct {
 // send sends the sendable events and the queues of the sendable keys. Each batch has a goroutine, which sends until ctx is done, and
 // waits for the outcomes until confirmCtx is.
 func (t *term) send(ctx, confirmCtx context.Context) {
-	// Events with a key or from a gate are grouped by type, because the events after them should not wait for another type's slow queue.
-	type group struct {
-		hasWaited bool
-		eventType string
-	}
-	var order []group
-	groups := map[group][]*flight{}
-	add := func(f *flight) {
-		g := group{hasWaited: f.WaitedFor != scanner.ForRelay}
-		if f.key != nil || f.WaitedFor == scanner.ForDestination {
-			g.eventType = f.Type
-		}
-		if groups[g] == nil && g.hasWaited {
-			order = append(order, g)
-		} else if groups[g] == nil {
-			order = append([]group{g}, order...) // new events first
-		}
-		groups[g] = append(groups[g], f)
-	}
-	for _, f := range t.sendable {
-		add(f)
-	}
+	independent := t.sendable // events that need not wait for each other's confirms
 	for _, k := range t.keys.sendable {
 		if len(k.queue) == 1 {
-			add(k.queue[0])
+			independent = append(independent, k.queue[0])
 		} else {
 			t.sendInOrder(ctx, confirmCtx, k.queue)
 		}
 		k.queue = nil
 	}
-	t.sendable, t.keys.sendable = nil, nil
-	for _, g := range order {
-		b, previous, sent := &batch{flights: groups[g]}, t.lastSent, make(chan struct{})
-		t.lastSent = sent
-		t.start(b, func() {
-			<-previous // not needed for any promise, but events without a key then usually arrive in order, too
-			t.publish(ctx, confirmCtx, b, b.flights, func() { close(sent) })
-		})
+	t.sendable = nil
+	t.keys.sendable = nil
+	for _, b := range splitIntoBatches(independent) {
+		t.sendTogether(ctx, confirmCtx, b)
 	}
+}
+
+// splitIntoBatches returns the batches for events that need not wait for each other. Those with new events come first.
+//
+// The outcomes of a batch come back together. Other events wait for the outcome of an event that has a key or comes from a gate. So such
+// events share a batch only with their own type, or they could have to wait for the slow queue of another type.
+func splitIntoBatches(flights []*flight) []*batch {
+	type group struct {
+		isNew     bool
+		eventType string
+	}
+	var batches []*batch
+	byGroup := map[group]*batch{}
+	for _, f := range flights {
+		g := group{isNew: f.WaitedFor == scanner.ForRelay}
+		if f.key != nil || f.WaitedFor == scanner.ForDestination {
+			g.eventType = f.Type
+		}
+		b := byGroup[g]
+		if b == nil {
+			b = &batch{}
+			byGroup[g] = b
+			if g.isNew {
+				batches = slices.Insert(batches, 0, b)
+			} else {
+				batches = append(batches, b)
+			}
+		}
+		b.flights = append(b.flights, f)
+	}
+	return batches
+}
+
+// sendTogether sends all events of a batch without waiting for confirms in between. It begins when the previous such batch is sent. No
+// promise needs that, but events without a key then usually arrive in order, too.
+func (t *term) sendTogether(ctx, confirmCtx context.Context, b *batch) {
+	previousSent := t.lastSent
+	sent := make(chan struct{})
+	t.lastSent = sent
+	t.start(b, func() {
+		<-previousSent
+		t.publish(ctx, confirmCtx, b, b.flights, func() { close(sent) })
+	})
 }
 
 // sendInOrder sends events with the same ordering key, each after the confirm of the one before.
@@ -67,7 +85,8 @@ func (t *term) sendInOrder(ctx, confirmCtx context.Context, flights []*flight) {
 	t.start(b, func() {
 		for i, f := range flights {
 			t.publish(ctx, confirmCtx, b, flights[i:i+1], func() {})
-			if status := t.opts.Policy.status(&f.Event, b.outcomes[i]); t.opts.Policy.holdsKey(status) {
+			status := t.opts.Policy.status(&f.Event, b.outcomes[i])
+			if t.opts.Policy.holdsKey(status) {
 				return
 			}
 		}
@@ -106,7 +125,7 @@ func (t *term) handleOutcomes(b *batch) {
 	for i, f := range b.flights {
 		if i < len(b.outcomes) {
 			t.decide(f, b.outcomes[i], b.endedAt[i])
-		} else {
+		} else { // it was not sent, because an earlier event of its key has failed
 			t.letWait(f, scanner.ForKey, f.OrderingKey)
 		}
 		if f.key == nil {
@@ -115,7 +134,8 @@ func (t *term) handleOutcomes(b *batch) {
 		if f.mark.HoldsKey {
 			t.holdQueue(f.key)
 		}
-		if isLastOfKey := i+1 == len(b.flights) || b.flights[i+1].key != f.key; isLastOfKey {
+		isLastOfKey := i+1 == len(b.flights) || b.flights[i+1].key != f.key
+		if isLastOfKey {
 			t.continueKey(f.key)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 	// A skipped event is tried again after half the time for which it has been skipped, but after maxRetryInterval at the latest. It is
 	// logged once it has been skipped for that long.
 	maxRetryInterval = 2 * time.Second
-	// refusedSubject is the subject of these log lines.
+	// refusedSubject is the subject of the log lines about events that the relay can't claim or mark.
 	refusedSubject = "refused"
 )
 
@@ -26,16 +26,18 @@ const (
 // whole claim, for example because a trigger raises an error for one of them. They hold their ordering keys, and are tried again by id.
 type skipped struct {
 	events    map[uuid.UUID]*skippedEvent
-	newEvents int       // how many of them are new
-	nextTryAt time.Time // the earliest of their times
-	atOnce    int       // how many are tried together; halved after each refusal, until the guilty event is alone
+	newEvents int       // number of skipped events that are new
+	nextTryAt time.Time // no skipped event is tried before this time
+	atOnce    int       // number of events that are tried together; halved after each refusal, until the guilty event is alone
 }
 
+// skippedEvent is the state of one skipped event.
 type skippedEvent struct {
-	isNew            bool
-	key              *key // nil if it has no ordering key
-	since, nextTryAt time.Time
-	isRefused        bool // whether it was refused alone; if so, it is tried alone
+	isNew     bool
+	key       *key      // nil if it has no ordering key
+	since     time.Time // when it was first skipped
+	nextTryAt time.Time
+	isRefused bool // whether it was refused alone; if so, it is tried alone
 }
 
 func (s *skipped) ids() []uuid.UUID { return slices.Collect(maps.Keys(s.events)) }
@@ -47,7 +49,9 @@ func (t *term) skip(candidates []scanner.Candidate) {
 			continue
 		}
 		e := &skippedEvent{isNew: c.WaitsFor == scanner.ForRelay, since: t.now}
-		if t.skipped.events[c.ID], t.skipped.nextTryAt = e, t.now; e.isNew {
+		t.skipped.events[c.ID] = e
+		t.skipped.nextTryAt = t.now
+		if e.isNew {
 			t.skipped.newEvents++
 		}
 		if c.OrderingKey != "" {
@@ -57,7 +61,8 @@ func (t *term) skip(candidates []scanner.Candidate) {
 	}
 }
 
-// search returns a search for at most limit events whose next try is due, or nil.
+// search returns a search for at most limit events whose next try is due, or nil. An event that was refused alone is tried alone, and
+// only if no others are due.
 func (s *skipped) search(now time.Time, limit int) scanner.Search {
 	if len(s.events) == 0 || now.Before(s.nextTryAt) {
 		return nil
@@ -107,23 +112,34 @@ func (t *term) handleRetries(ids scanner.IDSearch, claim *scanner.Claim) {
 	if len(claim.Events) == 0 {
 		t.pauseRetries()
 	}
+	allDidFit := !claim.MoreNew && !claim.MoreWaiting
 	for _, id := range ids {
-		e := t.skipped.events[id]
+		isSkippedAgain := slices.ContainsFunc(claim.Skipped, func(c scanner.Candidate) bool { return c.ID == id })
 		switch {
-		case slices.ContainsFunc(claim.Skipped, func(c scanner.Candidate) bool { return c.ID == id }):
+		case isSkippedAgain:
 			t.retryLater(id, scanner.ErrUnchanged)
-		case t.inFlight[id] != nil || !claim.MoreNew && !claim.MoreWaiting:
-			if delete(t.skipped.events, id); e.isNew {
-				t.skipped.newEvents--
-			}
-			t.logAccepted()
-			if e.key != nil {
-				t.keys.release(e.key)
-			}
+		case t.inFlight[id] != nil: // it was claimed
+			t.forgetSkipped(id)
+		case allDidFit: // it was not found, so somebody has deleted it, finished it or made it DEAD
+			t.forgetSkipped(id)
 		}
 	}
 }
 
+// forgetSkipped undoes skip for one event.
+func (t *term) forgetSkipped(id uuid.UUID) {
+	e := t.skipped.events[id]
+	delete(t.skipped.events, id)
+	if e.isNew {
+		t.skipped.newEvents--
+	}
+	if e.key != nil {
+		t.keys.release(e.key)
+	}
+	t.logAccepted()
+}
+
+// retryLater plans the next try of a skipped event. err is why the last one has failed.
 func (t *term) retryLater(id uuid.UUID, err error) {
 	e := t.skipped.events[id]
 	age := time.Since(e.since)

@@ -18,11 +18,11 @@ const (
 
 // load counts the events in flight.
 type load struct {
-	bytes            int64
-	lowPriority      int // events that have waited for a time or at a gate
-	lowPriorityBytes int64
-	held             int // events that have waited for their key
-	alone            int // events that may kill the relay
+	bytes            int64 // size of all events
+	lowPriority      int   // number of events that have waited for a time or at a gate
+	lowPriorityBytes int64 // size of the events that lowPriority counts
+	held             int   // number of events that have waited for their key
+	alone            int   // number of events that may kill the relay
 }
 
 // count adds an event if sign is 1, and removes it if sign is -1.
@@ -30,7 +30,7 @@ func (l *load) count(f *flight, sign int) {
 	size := int64(sign * f.Size())
 	l.bytes += size
 	switch f.WaitedFor {
-	case scanner.ForRelay:
+	case scanner.ForRelay: // new events may use the whole window
 	case scanner.ForKey:
 		l.held += sign
 	default:
@@ -64,11 +64,15 @@ func (t *term) forget(f *flight) {
 	}
 }
 
+// window returns the maximum number of events in flight.
 func (t *term) window() int { return batchesInFlight * t.opts.BatchSize }
 
 // room returns how many more events may be in flight. If other outboxes have used up the Budget, this one can still send one claim at a time.
 func (t *term) room() int {
-	if t.load.alone > 0 || t.load.bytes > 0 && t.opts.Budget.free() <= 0 {
+	if t.load.alone > 0 {
+		return 0
+	}
+	if t.load.bytes > 0 && t.opts.Budget.free() <= 0 {
 		return 0
 	}
 	return t.window() - len(t.inFlight)
