@@ -1,33 +1,45 @@
 /* A model of the order of one key (docs/design.md, "Order"): keys.go, claim.go, send.go, mark.go, skipped.go and claim.sql.
  * `make model` checks it.
  *
- * Each event is live or bulk. Any send may fail, any row may be locked, and a mark may take any time. At any moment a second term may
- * begin with empty memory, while the first goes on without knowing it. The model shows:
- *   - RabbitMQ receives the first copy of an event after those of all earlier events.
+ * Each event is live or bulk. Any send may fail, any row may be locked, and a mark may take any time. Any claim may find that an event has
+ * been postponed: by hand, by a redelivery with a rate, or by a step of the clock. In each run one of these may also happen:
+ *   - At any moment a second term begins with empty memory, while the first goes on without knowing it.
+ *   - One event is scheduled, by its producer or by postponing it while it is new.
+ *   - At any moment one PUBLISHED event is redelivered.
+ * The model shows:
+ *   - RabbitMQ receives an event only after the first copies of all earlier events that are not scheduled.
  *   - When nothing more can happen, all events are PUBLISHED, although a term scans only at its start and after a mark of the term before.
  * Each switch BROKEN_... leaves out one rule, and must break one of them.
  *
  * A statement is one step, because a takeover waits for it (the fence), and because a claim skips a row that has changed since its snapshot.
- * Unread events stand for those that are not committed yet. Scheduled, redelivered and DEAD events are left out. */
+ * Unread events stand for those that are not committed yet. There is no clock: an event that waits for a time can be claimed at any
+ * moment. So a DEAD or FAILED event that is redelivered is just one that waits. */
 #define N 3
 
-/* The table. WAITING stands for bulk, failed, rejected and paused. A claim changes only claimed_in. */
-mtype = { NEW, WAITING, HELD, PUBLISHED };
+/* The table. A claim changes only claimed_in.
+ *   WAITING     holds its key: it is bulk, failed, rejected, paused or postponed
+ *   SCHEDULED   waits without holding its key: it is scheduled, or was PUBLISHED and is redelivered */
+mtype = { NEW, WAITING, SCHEDULED, HELD, PUBLISHED };
 mtype row[N];
 byte claimed_in[N];       /* the term, while the event is PUBLISHING; otherwise 0 */
 byte owner = 1;           /* the current term */
-bool has_second_term, must_scan;
-byte received;            /* RabbitMQ has received the events below this number */
+bool must_scan;
+bool may_pass[N];         /* whether later events may be sent, because RabbitMQ has received this one, or because it is scheduled */
+#define is_next(e) ((e < 1 || may_pass[0]) && (e < 2 || may_pass[1]))
+
+/* What may still happen in this run. */
+mtype = { NOTHING, TAKEOVER, SCHEDULING, REDELIVERY };
+mtype surprise;
 
 /* The memory of a term. */
-mtype = { UNKNOWN, SKIPPED, QUEUED, CONFIRMED, TO_PUBLISH, TO_RETRY, TO_HOLD };
+mtype = { UNKNOWN, SKIPPED, QUEUED, CONFIRMED, TO_PUBLISH, TO_RETRY, TO_SCHEDULE, TO_HOLD };
 mtype = { ONLY_NEW, BY_LANE, BY_KEY, BY_ID };
 
 #define holds_key(e) (row[e] == WAITING || row[e] == HELD)
 #define is_in_flight(e) (memory[e] != UNKNOWN && memory[e] != SKIPPED)
 #define is_claimable(e) (claimed_in[e] != term && memory[e] != SKIPPED)
 #define is_new(e) (row[e] == NEW && e >= frontier && is_claimable(e))
-#define is_due(e) (row[e] == WAITING && is_claimable(e))
+#define is_due(e) ((row[e] == WAITING || row[e] == SCHEDULED) && is_claimable(e))
 #define is_skipped(e) (memory[e] == SKIPPED)
 #define is_known(e) (memory[e] != UNKNOWN)
 #define any(test) (test(0) || test(1) || test(2))
@@ -55,6 +67,22 @@ inline release() {
   fi
 }
 
+/* keys.passOver */
+inline pass_over(e) { has_moved = true; stop_at(e) }
+
+/* An event was claimed before its time. */
+inline postpone(e) {
+  if
+  :: let_wait(e, TO_RETRY) /* it holds its key, or it is not scheduled for much later */
+  :: row[e] == SCHEDULED -> memory[e] = TO_SCHEDULE; pass_over(e)
+  :: row[e] == NEW && surprise == SCHEDULING -> surprise = NOTHING; may_pass[e] = true; memory[e] = TO_SCHEDULE; pass_over(e)
+#ifdef BROKEN_POSTPONED_EVENT_FREES_ITS_KEY
+  :: holds_key(e) -> memory[e] = TO_SCHEDULE; pass_over(e)
+#endif
+  fi
+}
+
+#define must_wait_for_key(e) (earlier < N && !is_in_flight(earlier) || e > stop)
 inline admit(e) {
   earlier = N;
 #ifndef BROKEN_NO_LOOK_FOR_AN_EARLIER_EVENT
@@ -62,20 +90,16 @@ inline admit(e) {
 #endif
   claimed_in[e] = term;
   if
-  :: earlier < N && !is_in_flight(earlier) || e > stop -> let_wait(e, TO_HOLD)
-  :: else ->
-     if
-     :: memory[e] = QUEUED; queue!e; has_moved = true; has_waited = has_waited || holds_key(e)
-     :: len(queue) > 0 -> let_wait(e, TO_HOLD) /* maxQueue */
-     :: let_wait(e, TO_RETRY)                  /* its type is paused or silent */
-     fi
+  :: postpone(e) /* this also stands for a type that is paused or silent */
+  :: must_wait_for_key(e) || len(queue) > 0 -> let_wait(e, TO_HOLD) /* the queue may be full */
+  :: !must_wait_for_key(e) -> memory[e] = QUEUED; queue!e; has_moved = true; has_waited = has_waited || holds_key(e)
   fi
 }
 
 inline skip_locked(e) {
-  memory[e] = SKIPPED; has_moved = true;
+  memory[e] = SKIPPED;
 #ifndef BROKEN_SKIPPED_EVENT_FREES_ITS_KEY
-  stop_at(e)
+  pass_over(e)
 #endif
 }
 
@@ -127,19 +151,27 @@ inline claim() {
 inline mark(e) {
   if
   :: claimed_in[e] == term ->
-     row[e] = (memory[e] == TO_PUBLISH -> PUBLISHED : (memory[e] == TO_RETRY -> WAITING : HELD));
+     if
+     :: memory[e] == TO_PUBLISH -> row[e] = PUBLISHED
+     :: memory[e] == TO_RETRY -> row[e] = WAITING
+     :: memory[e] == TO_SCHEDULE -> row[e] = SCHEDULED
+     :: memory[e] == TO_HOLD -> row[e] = HELD
+     fi;
      claimed_in[e] = 0
   :: else
   fi;
   memory[e] = UNKNOWN;
   release()
 }
-#define can_mark(e) (memory[e] == TO_PUBLISH || memory[e] == TO_RETRY || memory[e] == TO_HOLD)
+#define can_mark(e) (memory[e] == TO_PUBLISH || memory[e] == TO_RETRY || memory[e] == TO_SCHEDULE || memory[e] == TO_HOLD)
+
+#define may_redeliver(e) (surprise == REDELIVERY && row[e] == PUBLISHED)
+inline redeliver(e) { surprise = NOTHING; row[e] = SCHEDULED }
 
 /* With the fence an old term can only send the events that it has, and mark them as PUBLISHED. Then the scan has to find the held ones.
  * Runs without a takeover show that it sends them in order. */
-#define may_publish(e) (claimed_in[e] == 1 && e <= received)
-inline publish(e) { received = (e == received -> e + 1 : received); row[e] = PUBLISHED; claimed_in[e] = 0; must_scan = true }
+#define may_publish(e) (claimed_in[e] == 1 && is_next(e))
+inline publish(e) { may_pass[e] = true; row[e] = PUBLISHED; claimed_in[e] = 0; must_scan = true }
 
 proctype old_term() {
   do
@@ -176,8 +208,8 @@ end:
      }
   :: atomic { /* sendInOrder */
        len(batch) > 0 && failed == N -> batch?e;
-       assert(e <= received);
-       if :: received = (e == received -> e + 1 : received); memory[e] = CONFIRMED :: failed = e fi;
+       assert(is_next(e));
+       if :: may_pass[e] = true; memory[e] = CONFIRMED :: failed = e fi;
        e = 0
      }
   :: atomic { /* handleOutcomes */
@@ -197,8 +229,11 @@ end:
   :: atomic { can_mark(0) -> mark(0) }
   :: atomic { can_mark(1) -> mark(1) }
   :: atomic { can_mark(2) -> mark(2) }
+  :: atomic { may_redeliver(0) -> redeliver(0) }
+  :: atomic { may_redeliver(1) -> redeliver(1) }
+  :: atomic { may_redeliver(2) -> redeliver(2) }
   :: atomic { /* the takeover */
-       owner == 1 && has_second_term -> owner = 2; must_scan = true;
+       surprise == TAKEOVER -> surprise = NOTHING; owner = 2; must_scan = true;
 #ifdef BROKEN_NO_FENCE
        run loop(2)
 #else
@@ -218,6 +253,16 @@ end:
 
 init {
   byte e;
-  atomic { for (e : 0 .. N - 1) { if :: row[e] = NEW :: row[e] = WAITING fi }; if :: has_second_term = true :: skip fi; run loop(1) };
+  atomic {
+    if :: surprise = NOTHING :: surprise = TAKEOVER :: surprise = SCHEDULING :: surprise = REDELIVERY fi;
+    for (e : 0 .. N - 1) {
+      if
+      :: row[e] = NEW
+      :: row[e] = WAITING
+      :: surprise == SCHEDULING -> surprise = NOTHING; row[e] = SCHEDULED; may_pass[e] = true
+      fi
+    }
+    run loop(1)
+  };
   timeout -> assert(row[0] == PUBLISHED && row[1] == PUBLISHED && row[2] == PUBLISHED)
 }
