@@ -153,6 +153,8 @@ type relay struct {
 	fake       *fakeListener
 	statements atomic.Int64 // without the heartbeats
 	stop       func() (unmarked int)
+
+	afterStatement func()
 }
 
 func (r *relay) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
@@ -162,13 +164,19 @@ func (r *relay) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.Trac
 	return ctx
 }
 
-func (*relay) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (r *relay) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {
+	if r.afterStatement != nil {
+		r.afterStatement()
+	}
+}
 
 // settings are those of a relay that a test may change.
 type settings struct {
 	Options
 	lease    time.Duration
 	listener Listener
+
+	afterStatement func() // if not nil, called before the relay gets the answer to a statement
 }
 
 // defaultOptions returns the options of a relay that scans only once, so that a test fails if it needs a scan. Its window has room for 200
@@ -190,6 +198,7 @@ func (o *outbox) start(changes ...func(*settings)) *relay {
 	for _, change := range changes {
 		change(&s)
 	}
+	r.afterStatement = s.afterStatement
 	config := o.pool.Config()
 	config.ConnConfig.Tracer = r
 	db, err := scanner.OpenDatabase(o.t.Context(), config, false)

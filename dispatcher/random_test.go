@@ -1,10 +1,14 @@
 package dispatcher
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"hash/fnv"
 	"math/rand/v2"
+	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,124 +21,156 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
 
-// Writers insert live, bulk and nearly due events while everything goes wrong. No event may be sent before the previous one of its key is
-// acked or discarded, and in the end all must be finished. Without an operator there is no scan that could hide a lost wake-up.
+// randomCase is the set-up of one run of the random test.
+type randomCase struct {
+	keys, batchSize int
+	lease           time.Duration
+	changesOwner    bool
+	hasOperator     bool // whether somebody calls the SQL functions and changes events by hand; if not, no scan hides a lost wake-up
+}
+
+// Writers insert live, bulk and scheduled events while everything goes wrong (random_faults_test.go). No event may be sent before the
+// earlier ones of its key are finished, nor long before its time, and in the end all must be finished.
+//
+// All draws come from one seed, which OUTBOX_TEST_SEED can set. It repeats the events, the faults and the broker's answers, but not how the
+// goroutines and the database take turns. So a failure may need several runs with its seed.
 func TestOrderSurvivesRandomFaults(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		keys, batchSize int
-		lease           time.Duration
-		changesOwner    bool
-		hasOperator     bool
-	}{
+	seed := cmp.Or(os.Getenv("OUTBOX_TEST_SEED"), strconv.Itoa(rand.N(1_000_000_000)))
+	t.Log("OUTBOX_TEST_SEED=" + seed)
+	for name, c := range map[string]randomCase{
 		"few keys":       {keys: 2, batchSize: 200, lease: time.Hour, hasOperator: true},
 		"many keys":      {keys: 60, batchSize: 50, lease: time.Hour, hasOperator: true},
-		"small window":   {keys: 10, batchSize: 3, lease: time.Hour},
+		"tiny window":    {keys: 30, batchSize: 2, lease: time.Hour, hasOperator: true},
 		"expired leases": {keys: 10, batchSize: 50, lease: 20 * time.Millisecond, hasOperator: true},
 		"new owners":     {keys: 10, batchSize: 50, lease: time.Hour, changesOwner: true, hasOperator: true},
+		"small window":   {keys: 10, batchSize: 3, lease: time.Hour},
 		"no operator":    {keys: 30, batchSize: 50, lease: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := &randomRun{outbox: newOutbox(t), done: map[place]bool{}}
-			r.exec(`create table refused (id uuid, raises boolean);
-				create function refuse() returns trigger language plpgsql as $$ begin
-				  if exists (select from public.refused where id = old.id and raises) then raise 'refused'; end if;
-				  return case when not exists (select from public.refused where id = old.id) then new end;
-				end $$;
-				create trigger refuse before update on outbox.events for each row
-				  when (new.status = 'PUBLISHING' or old.status = 'PUBLISHING') execute function refuse()`)
-			r.broker.onSend = r.checkOrder
-			r.broker.answerWith(r.answer)
-			configure := func(s *settings) {
-				s.BatchSize, s.lease, s.Policy.MaxAttempts, s.Policy.BackoffMax = c.batchSize, c.lease, 2, 50*time.Millisecond
-				if !c.hasOperator {
-					s.Policy.MaxAttempts = 1000
-				}
-			}
-			relays := []*relay{r.start(configure)}
-			if c.changesOwner {
-				relays = append(relays, r.start(configure))
-			}
-			var writers sync.WaitGroup
-			for writer := range 2 {
-				conn := r.connect()
-				writers.Go(func() { r.write(conn, writer, c.keys) })
-			}
-			locker := r.connect()
-			for range 150 {
-				r.obstruct(locker)
-				if c.hasOperator {
-					r.actAsOperator()
-				}
-				switch n := rand.N(25); {
-				case !c.changesOwner:
-				case n == 0:
-					r.operate("delete from outbox.owner")
-				case n == 1:
-					relays[0].stop()
-					relays = []*relay{relays[1], r.start(configure)}
-				}
-				time.Sleep(rand.N(40 * time.Millisecond))
-			}
-			r.isCalm.Store(true)
-			writers.Wait()
-			_ = locker.Close(t.Context())
-			r.exec("delete from refused")
-			if c.hasOperator {
-				r.operate(resumeAll)
-			}
-			stacktest.Eventually(t, "all events are finished", func() bool {
-				if r.count("status = 'DEAD'") > 0 {
-					r.operate("select outbox.redeliver(array(select id from outbox.events where status = 'DEAD'), 'test')")
-				}
-				return r.count("status not in ('PUBLISHED', 'DISCARDED')") == 0
-			})
-			r.doneMu.Lock()
-			defer r.doneMu.Unlock()
-			if all := r.count("true"); len(r.done) != all || r.count("holds_key or waits_for <> 'nothing'") > 0 {
-				t.Errorf("%d of %d events were acked or discarded, and %d still wait", len(r.done), all, r.count("holds_key or waits_for <> 'nothing'"))
-			}
+			r := &randomRun{outbox: newOutbox(t), randomCase: c, seed: seed + name, events: map[string][]*expectation{}}
+			r.run()
 		})
 	}
 }
 
-// place names an event by its ordering key, and its number among the events of that key.
-type place struct {
-	key    string
-	number int
-}
-
-func placeOf(key, aggregateID string) place {
-	number, _ := strconv.Atoi(aggregateID)
-	return place{key, number}
-}
-
+// randomRun is one run of the random test.
 type randomRun struct {
 	*outbox
-	isCalm atomic.Bool // whether the writers and the faults have stopped
+	randomCase
+	seed   string
+	isCalm atomic.Bool  // whether the writers and the faults have stopped
+	delay  atomic.Int64 // nanoseconds for which the answer to each statement of a relay is delayed
 
-	doneMu sync.Mutex
-	done   map[place]bool // the events that were acked or discarded
+	eventsMu sync.Mutex
+	events   map[string][]*expectation // by ordering key; an event's aggregate_id is its index
 }
 
-func (r *randomRun) setDone(p place) {
-	r.doneMu.Lock()
-	defer r.doneMu.Unlock()
-	r.done[p] = true
+// expectation is what the test knows of an event. It is updated before a relay can see the change in the table.
+type expectation struct {
+	answers        int  // how often the broker has answered for the event
+	isFinished     bool // whether it was acked, or somebody has given it up
+	mayBeOvertaken bool // whether later events of its key need not wait for it
+	mustNotBeSent  bool // whether it is scheduled for after the test, or was cancelled before that time
 }
 
-func (r *randomRun) checkOrder(e *event.Event) {
-	r.doneMu.Lock()
-	defer r.doneMu.Unlock()
-	if p := placeOf(e.OrderingKey, e.AggregateID); p.number > 1 && !r.done[place{p.key, p.number - 1}] {
-		r.t.Errorf("event %v with the sequence number %d was sent before the previous one of its key was finished", p, e.Sequence)
+// dice returns a source of random numbers that depends only on the seed and on purpose.
+func (r *randomRun) dice(purpose ...any) *rand.Rand {
+	hash := fnv.New64a()
+	_, _ = fmt.Fprintln(hash, r.seed, purpose)
+	return rand.New(rand.NewPCG(hash.Sum64(), 0))
+}
+
+func upTo(dice *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(dice.Int64N(int64(limit)))
+}
+
+func oneOf[T any](dice *rand.Rand, choices ...T) T { return choices[dice.IntN(len(choices))] }
+
+func (r *randomRun) run() {
+	r.broker.onSend = r.checkSend
+	r.broker.answerWith(r.answer)
+	faults := newFaults(r)
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer r.isCalm.Store(true)
+	for writer := range 2 {
+		conn := r.connect()
+		writers.Go(func() { r.write(conn, writer) })
+	}
+	for range 80 {
+		faults.next()
+	}
+	r.isCalm.Store(true)
+	writers.Wait()
+	faults.end()
+	stacktest.Eventually(r.t, "all events are finished", func() bool {
+		faults.releaseEvents()
+		return r.count("status not in ('PUBLISHED', 'DISCARDED')") == 0
+	})
+	r.checkEnd()
+}
+
+func (r *randomRun) startRelay() *relay {
+	return r.start(func(s *settings) {
+		s.BatchSize = r.batchSize
+		s.lease = r.lease
+		s.afterStatement = func() { time.Sleep(time.Duration(r.delay.Load())) }
+		s.Policy.BackoffMax = 50 * time.Millisecond
+		s.Policy.MaxAttempts = 1000
+		if r.hasOperator {
+			s.Policy.MaxAttempts = 2
+		}
+	})
+}
+
+// expect calls use with the expectation of an event, and with those of the earlier events of its key.
+func (r *randomRun) expect(key, aggregateID string, use func(x *expectation, earlier []*expectation)) {
+	r.eventsMu.Lock()
+	defer r.eventsMu.Unlock()
+	index, _ := strconv.Atoi(aggregateID)
+	use(r.events[key][index], r.events[key][:index])
+}
+
+func (r *randomRun) checkSend(e *event.Event) {
+	r.expect(e.OrderingKey, e.AggregateID, func(x *expectation, earlier []*expectation) {
+		if x.mustNotBeSent {
+			r.t.Errorf("event %s of key %s was sent, although it is scheduled or cancelled", e.AggregateID, e.OrderingKey)
+		}
+		for i, other := range earlier {
+			if !other.isFinished && !other.mayBeOvertaken {
+				r.t.Errorf("event %s of key %s was sent before event %d was finished", e.AggregateID, e.OrderingKey, i)
+				other.mayBeOvertaken = true // report it only once
+			}
+		}
+	})
+}
+
+func (r *randomRun) checkEnd() {
+	if n := r.count("holds_key or waits_for <> 'nothing' or attempts < 0"); n > 0 {
+		r.t.Errorf("%d finished events still wait, or have a negative number of attempts", n)
+	}
+	r.eventsMu.Lock()
+	defer r.eventsMu.Unlock()
+	for key, events := range r.events {
+		for i, x := range events {
+			if !x.isFinished {
+				r.t.Errorf("event %d of key %s is lost: it was neither acked nor given up", i, key)
+			}
+		}
 	}
 }
 
+// answer is the broker's answer for an event.
 func (r *randomRun) answer(_ context.Context, e *event.Event) event.Outcome {
+	var dice *rand.Rand
+	r.expect(e.OrderingKey, e.AggregateID, func(x *expectation, _ []*expectation) {
+		x.answers++
+		dice = r.dice("answer", e.OrderingKey, e.AggregateID, x.answers)
+	})
 	if !r.isCalm.Load() {
-		switch n := rand.N(400); {
+		switch n := dice.IntN(400); {
 		case n < 2:
 			return nacked
 		case n < 3:
@@ -144,74 +180,55 @@ func (r *randomRun) answer(_ context.Context, e *event.Event) event.Outcome {
 		case n < 30, e.Attempt > 1 && n < 120:
 			return returned
 		case n < 50:
-			time.Sleep(rand.N(30 * time.Millisecond))
+			time.Sleep(upTo(dice, 30*time.Millisecond))
 		}
 	}
-	r.setDone(placeOf(e.OrderingKey, e.AggregateID))
+	r.expect(e.OrderingKey, e.AggregateID, func(x *expectation, _ []*expectation) { x.isFinished = true })
 	return acked
 }
 
 // write inserts events until the run is calm. Each writer has its own keys, because only events that are committed in turn have an order.
-func (r *randomRun) write(conn *pgx.Conn, writer, keys int) {
-	written := map[string]int{}
-	for total := 0; !r.isCalm.Load() && total < 1500; time.Sleep(rand.N(30 * time.Millisecond)) {
-		key, n := fmt.Sprint(writer, "/", rand.N(keys)), 1+rand.N(4)
-		if rand.N(60) == 0 {
-			n = 2 * maxQueue
+func (r *randomRun) write(conn *pgx.Conn, writer int) {
+	dice := r.dice("writer", writer)
+	for left := min(1000, 150*r.batchSize); left > 0 && !r.isCalm.Load(); time.Sleep(upTo(dice, 30*time.Millisecond)) {
+		key := fmt.Sprint(writer, "/", dice.IntN(r.keys))
+		rows := make([]string, 1+dice.IntN(4))
+		if dice.IntN(60) == 0 {
+			rows = make([]string, 2*maxQueue)
 		}
-		_, err := conn.Exec(r.t.Context(), fmt.Sprintf(`
-			insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, bulk, available_at)
-			select 'test', n, 'type ' || floor(random() * 3), '{}', '%s', random() < 0.1,
-			       now() + case when random() < 0.05 then random() * interval '300 ms' else '0' end
-			from generate_series(%d, %d) n;
-			select pg_sleep(random() * 0.01)`, key, written[key]+1, written[key]+n))
+		for i := range rows {
+			rows[i] = r.drawEvent(dice, key)
+		}
+		insert := oneOf(dice,
+			`insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key, bulk, available_at)
+			 select 'test', index, type, '{}', key, bulk, due`,
+			`select outbox.enqueue('test', index, type, '{}', ordering_key => key, bulk => bulk, available_at => due)`)
+		_, err := conn.Exec(r.t.Context(), fmt.Sprintf("%s from (values %s) e (key, index, type, bulk, due); select pg_sleep(%f)",
+			insert, strings.Join(rows, ", "), dice.Float64()/100))
 		if err != nil {
 			r.t.Error(err)
 			return
 		}
-		written[key] += n
-		total += n
+		left -= len(rows)
 		r.notify(func(l *fakeListener) { chans.Signal(l.notified) })
 	}
 }
 
-// obstruct sometimes changes which events are locked, or refused by the trigger.
-func (r *randomRun) obstruct(locker *pgx.Conn) {
-	const someEvents = "from outbox.events where waits_for <> 'nothing' order by waits_for = 'key', random() limit 4"
-	switch rand.N(12) {
-	case 0, 1:
-		if _, err := locker.Exec(r.t.Context(), "rollback; begin; select "+someEvents+" for update skip locked"); err != nil {
-			r.t.Error(err)
-		}
-	case 2:
-		r.exec("delete from refused; insert into refused select id, random() < 0.5 " + someEvents)
+// drawEvent adds the expectation for the next event of a key, and returns the event as a row of VALUES.
+func (r *randomRun) drawEvent(dice *rand.Rand, key string) string {
+	x := &expectation{}
+	due := "now()"
+	switch n := dice.IntN(100); {
+	case n < 5:
+		due = fmt.Sprintf("now() + interval '%d ms'", dice.IntN(300))
+	case n < 25: // the producer has given its own idea of now
+		due = "now() + interval '1 us'"
+	case n < 30 && r.hasOperator:
+		due = oneOf(dice, "now() + interval '1 year'", "timestamptz 'infinity'")
+		x = &expectation{mayBeOvertaken: true, mustNotBeSent: true}
 	}
-}
-
-const resumeAll = "select outbox.resume(nullif(event_type, ''), 'test') from outbox.pauses"
-
-// actAsOperator sometimes pauses, resumes, redelivers or discards events.
-func (r *randomRun) actAsOperator() {
-	switch rand.N(12) {
-	case 0:
-		r.exec("select outbox.pause(nullif('type ' || floor(random() * 4), 'type 3'), 'test')")
-	case 1, 2, 3:
-		r.operate(resumeAll)
-	case 4, 5, 6:
-		r.operate(`select outbox.redeliver(array(select id from outbox.events where status = 'DEAD' or waits_for = 'destination'), 'test')`)
-	case 7:
-		r.operate(`select outbox.redeliver(array(select id from outbox.events where status = 'PUBLISHED' order by random() limit 3), 'test')`)
-	case 8: // the discards are recorded before the relay can see them
-		err := pgx.BeginFunc(r.t.Context(), r.pool, func(tx pgx.Tx) error {
-			var key, number string
-			rows, _ := tx.Query(r.t.Context(), `select ordering_key, aggregate_id from outbox.events join
-				outbox.discard(array(select id from outbox.events where status in ('DEAD', 'FAILED') limit 2), 'test') on id = event_id where done`)
-			_, err := pgx.ForEachRow(rows, []any{&key, &number}, func() error { r.setDone(placeOf(key, number)); return nil })
-			return err
-		})
-		if err != nil {
-			r.t.Error(err)
-		}
-		r.notify(func(l *fakeListener) { chans.Signal(l.requested) })
-	}
+	r.eventsMu.Lock()
+	defer r.eventsMu.Unlock()
+	r.events[key] = append(r.events[key], x)
+	return fmt.Sprintf("('%s', %d, 'type %d', %t, %s)", key, len(r.events[key])-1, dice.IntN(3), dice.IntN(10) == 0, due)
 }
