@@ -2,8 +2,10 @@
 --   @max_keys      maximum number of ordering keys to search
 --   @max_counted   maximum number of waiting events to count for each key
 --   @max_listed    maximum number of keys to return
-select e.ordering_key, e.id as event_id, e.status, coalesce(e.due_at, e.created_at) as since,
-       extract(epoch from clock_timestamp() - coalesce(e.due_at, e.created_at))::float8 as age,
+select e.ordering_key, e.id as event_id, e.status, since,
+       extract(epoch from clock_timestamp() - since)::float8 as age,
        left(e.last_error, 1000) as last_error, {{template "count_waiting.sql" .}} as waiting_events
 from (select * from ({{template "held_keys.sql" .}}) first where status in ('FAILED', 'DEAD') limit @max_listed) e
+cross join lateral ( -- due_at is in the future, or even infinity, if somebody has made a scheduled event due by hand
+  select case when isfinite(e.due_at) and e.due_at <= now() then e.due_at else e.created_at end as since) s
 order by e.ordering_key

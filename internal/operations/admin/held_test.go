@@ -56,7 +56,7 @@ func TestListHeld(t *testing.T) {
 	b.held("e: dead")
 	b.ordered("e: dead", "PENDING") // no relay has met this one yet
 	b.ordered("e: dead", "PENDING", "available_at", "now() + interval '1 hour'")
-	retried := b.ordered("f: failed", "FAILED")
+	retried := b.ordered("f: failed", "FAILED", "due_at", "'infinity'") // it was postponed for ever, and then made due by hand
 	b.held("f: failed")
 	list := b.listHeld(2)
 	if len(list.Keys) != 2 || list.More {
