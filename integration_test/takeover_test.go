@@ -70,7 +70,7 @@ func TestOneEventReplacesADeadIdleOwner(t *testing.T) {
 	o := newOutbox(t)
 	c, l := o.consume(), newLedger()
 	owner, standby := o.ownerAndStandby(longLease...)
-	o.waitUntilOwnerIsIdle()
+	o.waitUntilRelaysAreIdle()
 	owner.kill()
 	o.insert(l, "one", 1)
 	standby.owns()
@@ -204,7 +204,7 @@ func TestIdleOwnerThatStopsHandsOver(t *testing.T) {
 	const handOverTimeout = 2 * time.Second // after which a relay that stops leaves the outbox as it is
 	o := newOutbox(t)
 	owner, standby := o.ownerAndStandby(longLease...)
-	o.waitUntilOwnerIsIdle()
+	o.waitUntilRelaysAreIdle()
 	began := time.Now()
 	owner.stop()
 	if took := time.Since(began); took >= handOverTimeout {

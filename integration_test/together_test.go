@@ -75,10 +75,13 @@ func (o *outbox) heartbeat() time.Time {
 	return o.localTime("select to_timestamp(last_value / 1000.0) from outbox.heartbeat")
 }
 
-// waitUntilOwnerIsIdle needs relays with noScan, whose heartbeat is then valid for an hour.
-func (o *outbox) waitUntilOwnerIsIdle() {
+// waitUntilRelaysAreIdle waits until the owner writes no more heartbeats, and the standbys no longer look for one. It needs relays with
+// noScan, whose last heartbeat is then valid for an hour.
+func (o *outbox) waitUntilRelaysAreIdle() {
 	o.tb.Helper()
-	o.eventually("the owner is idle", func() bool { return time.Until(o.heartbeat()) > 30*time.Minute })
+	const recentSessions = `select count(*) from pg_stat_activity
+		where datname = current_database() and application_name like 'outbox-relay %' and state_change > clock_timestamp() - interval '1 s'`
+	o.eventually("the relays are idle", func() bool { return time.Until(o.heartbeat()) > 30*time.Minute && o.count(recentSessions) == 0 })
 }
 
 func TestOneRelayWorksAndTheOthersStandBy(t *testing.T) {
