@@ -48,7 +48,7 @@ type Config struct {
 	ScanInterval   time.Duration `name:"scan-interval" env:"OUTBOX_SCAN_INTERVAL" default:"5s" placeholder:"DURATION" help:"Time between two scans of the table, which find events whose notification was lost."`
 	BatchSize      int           `name:"batch-size" env:"OUTBOX_BATCH_SIZE" default:"500" placeholder:"EVENTS" help:"Maximum number of events that the relay takes from the table at once, 1 to 10000."`
 	MaxEventBytes  int           `name:"max-event-bytes" env:"OUTBOX_MAX_EVENT_BYTES" default:"16777216" placeholder:"BYTES" help:"Maximum size of the payload, headers and properties of an event. A larger event becomes DEAD without being read. If you raise it, give the relay more memory."`
-	Lease          time.Duration `name:"lease" env:"OUTBOX_LEASE" default:"1m" placeholder:"DURATION" help:"Time after which the claim of an event expires, so that it can be claimed again. A takeover by another relay does not wait for it. Must be longer than --confirm-timeout."`
+	Lease          time.Duration `name:"lease" env:"OUTBOX_LEASE" default:"1m" placeholder:"DURATION" help:"Time after which the claim of an event expires, so that it can be claimed again. A takeover by another relay does not wait for it."`
 	MaxAttempts    int           `name:"max-attempts" env:"OUTBOX_MAX_ATTEMPTS" default:"20" placeholder:"N" help:"Number of failed attempts after which an event is DEAD, so that the relay does not try it again."`
 	AfterDead      string        `name:"after-dead" env:"OUTBOX_AFTER_DEAD" default:"wait" placeholder:"HOW" help:"What happens to later events with the same ordering key when an event is DEAD. wait: they wait until somebody redelivers or discards it; continue: they are sent."`
 	BackoffBase    time.Duration `name:"backoff-base" env:"OUTBOX_BACKOFF_BASE" default:"1s" placeholder:"DURATION" help:"Wait before the first retry, with jitter. The wait doubles with each further attempt, at most ten times."`
@@ -186,12 +186,11 @@ func (k *checker) checkDispatcher(c *Config) {
 	upTo("batch-size", c.BatchSize, 10_000)
 	upTo("max-event-bytes", c.MaxEventBytes, 512<<20)
 	upTo("max-attempts", c.MaxAttempts, math.MaxInt32) // the number of attempts is saved as an integer in SQL
+	atLeast("lease", c.Lease, time.Millisecond)
 	atLeast("confirm-timeout", c.ConfirmTimeout, time.Millisecond)
 	atLeast("backoff-base", c.BackoffBase, time.Millisecond)
 	atLeast("retention", c.Retention, 0)
 	atLeast("grace", c.Grace, 0)
-	k.require(c.Lease > c.ConfirmTimeout, "lease", c.Lease,
-		"must be longer than --confirm-timeout, which is %s: otherwise claims expire while RabbitMQ may still confirm their events", c.ConfirmTimeout)
 	k.require(c.BackoffMax >= c.BackoffBase, "backoff-max", c.BackoffMax, "must not be shorter than --backoff-base, which is %s", c.BackoffBase)
 }
 

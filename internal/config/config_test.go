@@ -168,8 +168,14 @@ func TestURLLists(t *testing.T) {
 	}
 }
 
+func TestConfirmTimeoutMayBeLongerThanTheLease(t *testing.T) {
+	if _, err := parse(t, nil, "--confirm-timeout=2m"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestAllProblemsAtOnce(t *testing.T) {
-	file := writeFile(t, "lease: 10s\nscan_interval: 5s\nwake: sometimes\n\nbatch-size: 20k\nwake: none\n")
+	file := writeFile(t, "lease: 0s\nscan_interval: 5s\nwake: sometimes\n\nbatch-size: 20k\nwake: none\n")
 	env := map[string]string{
 		"OUTBOX_CONFIG":    file,
 		"DATABASE_URL":     "postgres://me:s3cr3t/x@db/shop",
@@ -188,8 +194,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		`--amqp-url (AMQP_URL) is "amqp://me:***@two", in the environment: is not a URL such as ` +
 			`amqp://user:password@host:5672/vhost; ` + percentEncodeHint,
 		`--wake (OUTBOX_WAKE) is "sometimes", in ` + file + `, line 3: must be notify or none`,
-		`--lease (OUTBOX_LEASE) is 10s, in ` + file + `, line 1: must be longer than --confirm-timeout, ` +
-			`which is 30s: otherwise claims expire while RabbitMQ may still confirm their events`,
+		`--lease (OUTBOX_LEASE) is 0s, in ` + file + `, line 1: must be at least 1ms`,
 		`--backoff-max (OUTBOX_BACKOFF_MAX) is 17m0s, by default: must not be shorter than --backoff-base, which is 1h0m0s`,
 		`--http-addr (OUTBOX_HTTP_ADDR) is "9180", on the command line: must be host:port, such as 127.0.0.1:9180 or :9180, or empty`,
 	}
