@@ -171,18 +171,3 @@ func TestEventThatClosesTheConnection(t *testing.T) {
 		t.Error(blamed)
 	}
 }
-
-func TestHistoryIsLimited(t *testing.T) {
-	t.Parallel()
-	var h history
-	for i, e := range newEvents("a", maxHistory+10) {
-		h.recordConfirm(&e, fmt.Sprint("working-", i))
-		h.recordDenial(fmt.Sprint("denied-", i), event.Outcome{})
-		h.recordRiskyType(fmt.Sprint("type-", i))
-		h.recordSilentType(fmt.Sprint("type-", i))
-		h.recordInFlightAtClose(e.ID)
-	}
-	if n := max(len(h.working), len(h.denied), len(h.riskyTypes), len(h.silentTypes), len(h.atClose)); n > maxHistory {
-		t.Error(n)
-	}
-}

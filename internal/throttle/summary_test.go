@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -44,6 +45,17 @@ func TestSummaryCountsEvents(t *testing.T) {
 			t.Errorf("%d causes are left", len(r.causes))
 		}
 	})
+}
+
+func TestSummaryRemembersFewCauses(t *testing.T) {
+	r := Summary{Logger: slog.New(slog.DiscardHandler)}
+	for i := range 120_000 {
+		eventType := strconv.Itoa(i)
+		r.CountEvents(slog.LevelWarn, "rejected", Cause{Detail: eventType, Subject: eventType}, 1)
+	}
+	if len(r.causes) > maxCauses+1 { // one more counts all the others
+		t.Errorf("%d causes are remembered", len(r.causes))
+	}
 }
 
 func TestSummaryLogsAProblemOnlyWhileItLasts(t *testing.T) {
