@@ -93,21 +93,33 @@ func (s *session) sendOnSpares(ctx context.Context, batch []message) {
 			continue
 		}
 		m.needsSpare = false
-		alone := *m // a copy, because the spare channel goes on if Await ends early
-		alone.Event, alone.onSpare = new(*m.Event), make(chan event.Outcome, 1)
-		spares := s.spares
-		if s.history.isSuspect(m.Event) {
-			spares = s.spareForSuspects
-		}
-		select {
-		case spares <- &alone:
-			m.onSpare = alone.onSpare
-		case <-s.ctx.Done():
-			m.handBack("not sent: "+errorText(context.Cause(s.ctx)), 0)
-		case <-ctx.Done():
-			m.handBack("it needs a channel of its own, and none is free", spareRetryDelay)
+		switch {
+		case !s.history.isSuspect(m.Event):
+			s.handOver(ctx, m, s.spares)
+		case s.history.mustGiveWay(m.Type):
+			m.handBack("it needs a channel of its own, and another event type has waited longer", spareRetryDelay)
+		case !s.handOver(ctx, m, s.spareForSuspects):
+			s.history.reserveTurn(m.Type)
 		}
 	}
+}
+
+// handOver waits until one of the spare channels takes m, and reports whether one did. If ctx is done or the session is lost first, it
+// hands m back.
+func (s *session) handOver(ctx context.Context, m *message, spares chan<- *message) bool {
+	alone := *m // a copy, because the spare channel goes on if Await ends early
+	alone.Event = new(*m.Event)
+	alone.onSpare = make(chan event.Outcome, 1)
+	select {
+	case spares <- &alone:
+		m.onSpare = alone.onSpare
+		return true
+	case <-s.ctx.Done():
+		m.handBack("not sent: "+errorText(context.Cause(s.ctx)), 0)
+	case <-ctx.Done():
+		m.handBack("it needs a channel of its own, and none is free", spareRetryDelay)
+	}
+	return false
 }
 
 // runSpareChannel sends one of the messages at a time until the session is lost. It opens its channel when it needs one.
@@ -134,6 +146,7 @@ func (s *session) runSpareChannel(messages <-chan *message) {
 
 // sendAlone sends m on a spare channel, and sets its outcome.
 func (s *session) sendAlone(m *message, ch *channel) {
+	s.history.beginTurn(m.Type)
 	wasInFlightAtClose := s.history.wasInFlightAtClose(m.ID)
 	d := s.send(m, ch)
 	if d == nil {

@@ -34,8 +34,11 @@ type history struct {
 	working     map[nameHash]bool  // exchanges that have confirmed an event
 	denied      map[string]*denial // exchanges that are missing or forbidden
 	riskyTypes  map[nameHash]bool  // event types that may have closed or blocked a channel, and have had no confirm since
-	silentTypes map[nameHash]bool  // those of riskyTypes that had no confirm on a spare channel either
+	silentTypes map[nameHash]turn  // those of riskyTypes that had no confirm on a spare channel either, each with its last turn
 	atClose     map[uuid.UUID]bool // events that were in flight when an event closed the connection, and have had no confirm since
+
+	latestTurn  turn
+	reservation reservation
 }
 
 // denial is the outcome of the events for an exchange that RabbitMQ has denied.
@@ -59,7 +62,7 @@ func (h *history) assess(e *event.Event, exchange string) (isRisky bool, denied 
 func (h *history) isSuspect(e *event.Event) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.atClose[e.ID] || h.silentTypes[hashName(e.Type)]
+	return h.atClose[e.ID] || h.silentTypes[hashName(e.Type)] != noTurn
 }
 
 func (h *history) wasInFlightAtClose(id uuid.UUID) bool {
@@ -101,7 +104,10 @@ func (h *history) recordRiskyType(eventType string) {
 func (h *history) recordSilentType(eventType string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	put(&h.silentTypes, hashName(eventType), true, maxHistory)
+	if h.silentTypes[hashName(eventType)] == noTurn {
+		h.latestTurn++
+		put(&h.silentTypes, hashName(eventType), h.latestTurn, maxHistory)
+	}
 }
 
 func (h *history) recordInFlightAtClose(id uuid.UUID) {

@@ -19,7 +19,8 @@
 //   - Events for other exchanges, and the unconfirmed events of a closed main channel, are sent alone on a spare channel. Only an event
 //     that was alone is blamed for a closed channel. An event that finds no spare channel soon is handed back.
 //   - If an event has closed its channel, or had no confirm when one timed out, events of its type are sent alone until one is confirmed.
-//     A quorum queue without a majority blocks the channel that publishes to it. Types that time out even alone share one spare channel.
+//     A quorum queue without a majority blocks the channel that publishes to it. Types that time out even alone take turns on one
+//     spare channel (turns.go).
 //   - If RabbitMQ denies an exchange, other events for it get the same outcome for a second, without being sent.
 //   - If RabbitMQ closes the whole connection because of a message, the unconfirmed events take turns on that shared spare channel.
 //     An event is blamed if this happens again during its turn.

@@ -100,6 +100,31 @@ func TestNoSpareChannel(t *testing.T) {
 	b.want((<-first)[:spareChannels], fmt.Sprint(spareChannels, " acked"))
 }
 
+// Two types have had no confirms, and the queue of one works again. After each timeout the other type is the first to ask for the channel.
+func TestSilentTypesTakeTurns(t *testing.T) {
+	t.Parallel()
+	url := stacktest.NewVhost(t)
+	o := options(url + slowHeartbeat)
+	o.ConfirmTimeout = 3 * spareTimeout
+	b := start(t, o)
+	b.stuckQueue(t, url)
+	for _, eventType := range []string{"stuck", "fine"} {
+		b.history.recordRiskyType(eventType)
+		b.history.recordSilentType(eventType)
+	}
+	stacktest.Eventually(t, "the type that has recovered gets its turn", func() bool {
+		s := b.currentSession()
+		if s == nil {
+			return false
+		}
+		stuck := b.publishInBackground(newEvents("stuck", 1))
+		stacktest.Eventually(t, "the stuck type has the channel, or was handed back", func() bool { return s.countOnSpares() > 0 || len(stuck) > 0 })
+		verdict := b.publish(newEvents("fine", 1)...)[0].Verdict
+		<-stuck
+		return verdict == event.Acked
+	})
+}
+
 // A stuck queue may get more event types than there are spare channels. They must not keep a healthy type from proving itself on one.
 func TestManyTypesForAStuckQueue(t *testing.T) {
 	t.Parallel()
