@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -106,6 +107,9 @@ func (s *session) awaitConfirm(ctx context.Context, m *message, d *delivery) (ca
 	switch {
 	case isOnlyChannelClosed(cause):
 		s.forget(d)
+	case s.awaitSeparation(ctx): // the cause may be another outbox, so nothing is recorded, and the cause is not wrapped
+		cause = errors.New("the connection that several outboxes share was lost: " + errorText(cause))
+		m.outcome = unknownOutcome(cause)
 	case isCausedByEvent(cause):
 		s.history.recordInFlightAtClose(m.ID)
 	case errors.Is(cause, errConfirmTimeout):
@@ -113,6 +117,37 @@ func (s *session) awaitConfirm(ctx context.Context, m *message, d *delivery) (ca
 		m.outcome.TimedOut = time.Since(d.sentAt) >= s.opts.ConfirmTimeout
 	}
 	return cause
+}
+
+// awaitSeparation reports whether s is lost, and outboxes have left the Publisher for that reason. It waits for this decision, which Run
+// makes at once, unless ctx is done first.
+func (s *session) awaitSeparation(ctx context.Context) bool {
+	if s.ctx.Err() == nil {
+		return false
+	}
+	select {
+	case <-s.closing:
+		return s.isSeparated
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// unconfirmedOutboxes returns the outboxes that have messages without an ack, the one with the oldest message first. That one is most
+// likely the cause if the connection is lost, because all later messages may only have waited behind it.
+func (s *session) unconfirmedOutboxes() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	oldest := map[string]time.Time{}
+	for key, d := range s.inFlight {
+		if confirm := d.confirm.Load(); confirm != nil && confirm.Acked() {
+			continue
+		}
+		if sentAt, ok := oldest[key.outbox]; !ok || d.sentAt.Before(sentAt) {
+			oldest[key.outbox] = d.sentAt
+		}
+	}
+	return slices.SortedFunc(maps.Keys(oldest), func(a, b string) int { return oldest[a].Compare(oldest[b]) })
 }
 
 // remember adds a delivery to those in flight, on the main channel unless it has one. It returns false if its key is in flight already.
@@ -150,7 +185,7 @@ func (s *session) oldestUnanswered() time.Time {
 	defer s.mu.Unlock()
 	oldest := time.Now()
 	for key, d := range s.inFlight {
-		if d.isOver() {
+		if d.isOver() && !s.conn.IsClosed() { // after a loss all are over, and unconfirmedOutboxes needs them
 			s.readReturns(d.channel)
 			delete(s.inFlight, key)
 		} else if d.sentAt.Before(oldest) {

@@ -105,6 +105,12 @@ func isCausedByEvent(err error) bool {
 	return code != 0 && code != amqp.ConnectionForced && code != amqp.NotAllowed
 }
 
+// mayBeCausedByOutbox reports whether an event or its queue may be the reason why a connection was lost. That includes a connection that
+// just breaks, because a message can crash RabbitMQ's process for the connection, or get an answer that the AMQP client can't read.
+func mayBeCausedByOutbox(err error) bool {
+	return !errors.Is(err, errStopping) && !errors.Is(err, errExchangeDenied) && replyCode(err) != amqp.ConnectionForced
+}
+
 // isOnlyChannelClosed reports whether RabbitMQ closed only the channel, and not the connection, because of a message.
 func isOnlyChannelClosed(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)

@@ -1,5 +1,6 @@
 // Package publisher publishes events to RabbitMQ, and returns the outcome of each. It keeps the connection, waits for the confirms, and
-// interprets RabbitMQ's errors. It does not use the outbox table, and plans no retries. Many outboxes can share one Publisher.
+// interprets RabbitMQ's errors. It does not use the outbox table, and plans no retries. Many outboxes can share one Publisher. A Pool also
+// keeps them from delaying each other.
 //
 // # Outcomes
 //
@@ -35,6 +36,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -73,7 +75,15 @@ type Publisher struct {
 	opts         Options
 	router       router
 	history      history
-	nextEndpoint int // index of the URL to try first; only the goroutine that connects uses it
+	nextEndpoint atomic.Int64 // index of the URL to try first
+
+	// A Pool may set these two functions. The goroutine of Run calls them.
+	//
+	// onLoss is called when the connection is lost, before the unconfirmed events get their outcomes. It gets the outboxes of these events,
+	// the one with the oldest event first. It reports whether any of them has left this Publisher. If so, no event is blamed for the loss.
+	onLoss func(outboxes []string) (isSeparated bool)
+	// onConnectError is called when an attempt to connect has failed with all URLs.
+	onConnectError func(error)
 
 	mu      sync.Mutex
 	session *session // nil if there is no connection
@@ -111,10 +121,15 @@ func New(o Options) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newPublisher(o, router{o.Exchange, routingKey}), nil
+}
+
+func newPublisher(o Options, r router) *Publisher {
 	return &Publisher{
-		opts: o, router: router{o.Exchange, routingKey}, history: history{configured: o.Exchange},
+		opts: o, router: r, history: history{configured: o.Exchange},
+		onLoss: func([]string) bool { return false }, onConnectError: func(error) {},
 		state: State{Reason: "not connected yet"}, ready: make(chan struct{}),
-	}, nil
+	}
 }
 
 // State returns the current state.

@@ -40,6 +40,7 @@ func (p *Publisher) Run(ctx context.Context) {
 			}
 		} else {
 			p.setState(nil, State{Reason: err.Error()})
+			p.onConnectError(err)
 			if ctx.Err() == nil && outage.Allow() {
 				downFor, _ := outage.Age()
 				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor.Round(time.Second))
@@ -56,7 +57,7 @@ func (p *Publisher) connect(ctx context.Context, prepare func(*session) error) (
 		return nil, fmt.Errorf("reading the URL of RabbitMQ: %w", errs)
 	}
 	for range endpoints {
-		ep := endpoints[p.nextEndpoint%len(endpoints)]
+		ep := endpoints[p.nextEndpoint.Load()%int64(len(endpoints))]
 		s, err := p.dial(ctx, ep, prepare)
 		if err == nil {
 			return s, nil
@@ -65,7 +66,7 @@ func (p *Publisher) connect(ctx context.Context, prepare func(*session) error) (
 			err = fmt.Errorf("%w; %w", errs, err)
 		}
 		errs = err
-		p.nextEndpoint++
+		p.nextEndpoint.Add(1)
 	}
 	return nil, errs
 }
@@ -81,7 +82,10 @@ func (p *Publisher) runSession(ctx context.Context, s *session) error {
 		p.opts.Logger.Warn("lost the connection to RabbitMQ", "error", errorText(cause), "url", s.endpoint.redacted)
 	}
 	if errors.Is(cause, errConfirmTimeout) {
-		p.nextEndpoint++ // this node may be cut off from the others
+		p.nextEndpoint.Add(1) // this node may be cut off from the others
+	}
+	if outboxes := s.unconfirmedOutboxes(); len(outboxes) > 0 && mayBeCausedByOutbox(cause) {
+		s.isSeparated = p.onLoss(outboxes)
 	}
 	return cause
 }

@@ -30,6 +30,9 @@ type session struct {
 	abort      context.CancelCauseFunc // ends ctx, and closes the connection without waiting for RabbitMQ
 	goroutines sync.WaitGroup
 
+	closing     chan struct{} // closed when close begins; from then on isSeparated may be read
+	isSeparated bool          // the result of Publisher.onLoss
+
 	conn      *amqp.Connection
 	socket    *socket
 	frameMax  int                // maximum size of a frame in bytes, as negotiated with RabbitMQ
@@ -50,7 +53,7 @@ func (p *Publisher) dial(ctx context.Context, ep endpoint, prepare func(*session
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no answer in %s", timeout))
 	defer cancel()
 	s := &session{
-		opts: &p.opts, history: &p.history, endpoint: ep,
+		opts: &p.opts, history: &p.history, endpoint: ep, closing: make(chan struct{}),
 		nacked: make(chan struct{}, 1), spares: make(chan *message), spareForSuspects: make(chan *message), inFlight: map[deliveryKey]*delivery{},
 	}
 	s.ctx, s.abort = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -109,6 +112,7 @@ func (s *session) openSocket(network, address string) (net.Conn, error) {
 
 // close closes the connection, and waits until the session's goroutines have ended.
 func (s *session) close() {
+	close(s.closing)
 	if s.conn != nil && s.ctx.Err() == nil && !s.blocked.Load() { // otherwise RabbitMQ would not answer
 		defer time.AfterFunc(closeTimeout, func() { s.abort(errStopping) }).Stop()
 		_ = s.conn.Close()

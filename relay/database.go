@@ -83,7 +83,7 @@ func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 		d.startListening = sync.OnceFunc(func() { connections.Go(func() { d.listener.Run(connectionsCtx) }) })
 	}
 	for _, e := range d.entries {
-		connections.Go(func() { e.publisher.Run(connectionsCtx) })
+		connections.Go(func() { e.publishers.Run(connectionsCtx) })
 		r.startOutbox(ctx, e, e.Schema, time.Duration(e.index)*staggerInterval)
 	}
 	return d.running.Wait()

@@ -83,7 +83,7 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		add := func(name string, value float64, labels ...string) {
 			ch <- prometheus.MustNewConstMetric(g.descriptions[name], prometheus.GaugeValue, value, g.addLabel(labels, o.name)...)
 		}
-		s, broker := o.state(), o.entry.publisher.State()
+		s, broker := o.state(), o.broker.State()
 		add("outbox_ready", toFloat(s.Health.Ready))
 		if sql.IsPattern(o.schema) || isSchemaError(s.problem) {
 			continue

@@ -87,7 +87,7 @@ func (o *outbox) state() OutboxState {
 	if s.problem != nil {
 		h.Database = s.problem.Error()
 	}
-	switch broker := e.publisher.State(); {
+	switch broker := o.broker.State(); {
 	case sql.IsPattern(o.schema): // its search needs only the database
 	case broker.Blocked:
 		h.Broker = "blocked: " + broker.Reason

@@ -16,6 +16,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/publisher"
 	"github.com/outbox-relay/outbox-relay/scanner"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -31,6 +32,7 @@ type outbox struct {
 	relay        *Relay
 	entry        *entry
 	name, schema string
+	broker       publisher.Route
 	log          *slog.Logger
 	stop         context.CancelCauseFunc
 
@@ -49,7 +51,8 @@ type outbox struct {
 func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, delay time.Duration) {
 	name := OutboxName(e.Name, e.Schema, schema)
 	o := &outbox{
-		relay: r, entry: e, name: name, schema: schema, log: r.logger("outbox", name), intervalChanged: make(chan struct{}, 1), problem: errStarting,
+		relay: r, entry: e, name: name, schema: schema, broker: e.publishers.Route(name), log: r.logger("outbox", name),
+		intervalChanged: make(chan struct{}, 1), problem: errStarting,
 	}
 	ctx, o.stop = context.WithCancelCause(ctx)
 	r.locked(func() { r.outboxes[name] = o })
@@ -138,7 +141,7 @@ func (o *outbox) run(ctx context.Context) error {
 	}
 	r.locked(func() {
 		options.ScanInterval = e.ScanInterval
-		o.dispatcher, o.table = dispatcher.New(options, table, e.publisher, notifications), gauges
+		o.dispatcher, o.table = dispatcher.New(options, table, o.broker, notifications), gauges
 	})
 	defer r.locked(func() { o.dispatcher, o.table = nil, nil })
 	o.report(nil)
@@ -167,7 +170,7 @@ func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks
 	}
 	if r.options.Trace != nil {
 		options.Trace = func(a event.Attempt) string {
-			a.Exchange, a.RoutingKey = e.publisher.Destination(a.Event)
+			a.Exchange, a.RoutingKey = o.broker.Destination(a.Event)
 			return r.options.Trace(a)
 		}
 	}

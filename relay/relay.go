@@ -68,10 +68,10 @@ type Relay struct {
 
 // entry contains a Config, and the connections that its outboxes share.
 type entry struct {
-	Config    // Relay.mu guards ScanInterval
-	index     int
-	db        *database
-	publisher *publisher.Publisher
+	Config     // Relay.mu guards ScanInterval
+	index      int
+	db         *database
+	publishers *publisher.Pool
 }
 
 // New returns a relay for the outboxes that configs describe. It opens no connection and starts no goroutine.
@@ -93,15 +93,28 @@ func New(options Options, configs ...Config) (*Relay, error) {
 	r.isSingle = configs[0].Name == "" && !sql.IsPattern(configs[0].Schema)
 	for i := range configs {
 		e := &entry{Config: configs[i], index: i}
-		o := e.PublisherOptions()
-		o.Instance = strings.TrimSpace("outbox-relay " + options.Instance + " " + e.Name)
-		o.Logger = r.logger("outbox", OutboxName(e.Name, e.Schema, e.Schema)).With("component", "publisher")
-		if e.publisher, err = publisher.New(o); err != nil {
+		if e.publishers, err = r.newPublishers(e); err != nil {
 			return nil, err
 		}
 		r.addToDatabase(e)
 	}
 	return r, nil
+}
+
+// newPublishers returns the connections to RabbitMQ for the outboxes of an entry.
+func (r *Relay) newPublishers(e *entry) (*publisher.Pool, error) {
+	base := e.PublisherOptions()
+	options := func(connectionName, outbox string) publisher.Options {
+		o := base
+		o.Instance = strings.TrimSpace("outbox-relay " + r.options.Instance + " " + connectionName)
+		o.Logger = r.logger("outbox", outbox).With("component", "publisher")
+		return o
+	}
+	shared := options(e.Name, OutboxName(e.Name, e.Schema, e.Schema))
+	if !sql.IsPattern(e.Schema) { // its only outbox has the connection to itself
+		return publisher.NewPool(shared, nil)
+	}
+	return publisher.NewPool(shared, func(outbox string) publisher.Options { return options(outbox, outbox) })
 }
 
 // locked calls f while it holds r.mu.

@@ -209,14 +209,17 @@ func (w *harness) checkSessions(ctx context.Context, conn *pgx.Conn) {
 	}
 }
 
-// checkRelays checks that the relays do not have more goroutines and connections to RabbitMQ than at the beginning.
+// checkRelays checks that the relays do not have more goroutines and connections to RabbitMQ than at the beginning. After a
+// fault, each outbox of the pattern may keep a connection of its own for an hour.
 func (w *harness) checkRelays(ctx context.Context) {
 	relays := len(w.relayGroup.findSlots(true))
 	var connections string
+	var own int // connections of single outboxes of the pattern, whose names end with the name of the outbox
 	quiet := kit.WaitFor(ctx, cleanupTimeout, func() (ok bool) {
 		list, err := w.servers.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
 		connections = list
-		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ") == relays*len(w.relayGroup.entries())
+		own = strings.Count(list, " "+patternEntry+".")
+		return err == nil && strings.Count(list, "connection_name\",\"outbox-relay ")-own == relays*len(w.relayGroup.entries())
 	})
 	if !quiet {
 		w.addFinding("%d relays should have a connection to the broker for each entry, but there are:\n%s", relays, connections)
@@ -230,7 +233,8 @@ func (w *harness) checkRelays(ctx context.Context) {
 			w.addFinding("%s says that %v events are in flight", b.relay.Name, inFlight)
 		}
 		// Each open AMQP channel has a goroutine. A connection begins with one channel, and may keep six more. A few others come and go.
-		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+6*len(w.relayGroup.entries())+10 {
+		// An outbox's own connection has up to 20 in all.
+		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+6*len(w.relayGroup.entries())+20*own+10 {
 			w.addFinding("%s has %v goroutines, a new one %v", b.relay.Name, goroutines, w.baseline)
 		}
 	}
