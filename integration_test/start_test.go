@@ -167,7 +167,7 @@ func TestSeveralMigrateAtOnce(t *testing.T) {
 			if code := p.cmd.ProcessState.ExitCode(); code != 0 {
 				t.Errorf("exit code %d and %s", code, p.log.String())
 			}
-			if said := p.log.String(); strings.Contains(said, "applying version 1") && !strings.Contains(said, "has applied version 1") {
+			if said := p.log.String(); strings.Contains(said, "applying version 1") && !strings.Contains(said, "another process has applied") {
 				applied++
 			}
 		})

@@ -28,8 +28,8 @@ func TestCommandsRefuseTheSchemaOfAnotherProgram(t *testing.T) {
 	o.allCommandsRefuse("belongs to another program")
 }
 
-// An upgrade as docs/operations.md describes it, while events flow: first the schema, then one relay after another. There is only one
-// version yet, so the test makes up the migrations. The second one is too new for the relays.
+// An upgrade as docs/operations.md describes it, while events flow: first the schema, then one relay after another. The test makes up
+// two later migrations. The second one is too new for the relays.
 //
 //test:slow waits until the relays check the version again
 func TestUpgradeWithoutAPause(t *testing.T) {

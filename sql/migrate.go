@@ -91,9 +91,11 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 	return ErrLocked
 }
 
-// applyMissing applies the missing migrations, each in a transaction of its own.
+// appliedByAnother is the format of a line of progress. Its arguments are the schema and the version.
+const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
+
+// applyMissing applies the missing migrations. In an upgrade each has a transaction of its own, so that it keeps its locks only briefly.
 func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
-	const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
 	found, err := m.readSchema(ctx, conn)
 	switch {
 	case err != nil:
@@ -103,7 +105,9 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	case found.Version > Version():
 		m.report("schema %s has version %d, which is newer than this program's %d: it stays as it is", m.Schema, found.Version, Version())
 	case found.needsRepair(m.Schema):
-		if _, err := m.apply(ctx, conn, found.Version, repairStatements(m.Schema, found.Version)); err != nil {
+		// The repair is wrapped like the next migration, so it does nothing if another process has upgraded the schema meanwhile.
+		repair := migrationStatement(m.Schema, found.Version+1, m.lockTimeout, repairStatements(m.Schema, found.Version))
+		if _, err := m.execute(ctx, conn, found.Version, repair); err != nil {
 			return err
 		}
 		m.report("schema %s was copied or renamed: repaired its functions, which named schema %s", m.Schema, *found.NameInFunctions)
@@ -112,28 +116,40 @@ func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	case found.Version == Version():
 		m.report("schema %s is up to date, version %d", m.Schema, Version())
 	}
-	for next := found.Version + 1; next <= Version(); next++ {
-		if next > m.announced {
-			m.announced = next
-			m.report("schema %s: applying version %d, %s", m.Schema, next, path.Base(migrations[next-1]))
-		}
-		isApplied, err := m.apply(ctx, conn, next-1, migrationBody(m.Schema, next))
-		if err != nil {
+	if found.Version == 0 { // in one transaction, so that no relay finds the new outbox with an old version
+		return m.advance(ctx, conn, 0, Version())
+	}
+	for from := found.Version; from < Version(); from++ {
+		if err := m.advance(ctx, conn, from, from+1); err != nil {
 			return err
-		}
-		if !isApplied {
-			m.report(appliedByAnother, m.Schema, next)
 		}
 	}
 	return nil
 }
 
-// apply executes body if the schema has the version from. It returns false if it has a newer one.
-func (m *Migrator) apply(ctx context.Context, conn *pgx.Conn, from int32, body string) (bool, error) {
+// advance applies the migrations between two versions in one transaction. It leaves out those that another process has applied.
+func (m *Migrator) advance(ctx context.Context, conn *pgx.Conn, from, to int32) error {
+	var statements string
+	for version := from + 1; version <= to; version++ {
+		if version > m.announced {
+			m.announced = version
+			m.report("schema %s: applying version %d, %s", m.Schema, version, path.Base(migrations[version-1]))
+		}
+		statements += migrationStatement(m.Schema, version, m.lockTimeout, migrationBody(m.Schema, version))
+	}
+	hasChanged, err := m.execute(ctx, conn, from, statements)
+	if err == nil && !hasChanged {
+		m.report(appliedByAnother, m.Schema, to)
+	}
+	return err
+}
+
+// execute runs statements in one transaction, and reports whether they have changed anything. from is the version that an error names.
+func (m *Migrator) execute(ctx context.Context, conn *pgx.Conn, from int32, statements string) (bool, error) {
 	// One message is one transaction, so no lock is kept if this process freezes. With a stricter isolation level, the statement
 	// would not see the work of a migration that it has waited for.
 	const isolation, hasWritten = "set transaction isolation level read committed;\n", "select pg_catalog.pg_current_xact_id_if_assigned() is not null"
-	results, err := conn.PgConn().Exec(ctx, isolation+migrationStatement(m.Schema, from+1, m.lockTimeout, body)+hasWritten).ReadAll()
+	results, err := conn.PgConn().Exec(ctx, isolation+statements+hasWritten).ReadAll()
 	if err != nil {
 		return false, fmt.Errorf("migrating schema %q from version %d: %w", m.Schema, from, err)
 	}

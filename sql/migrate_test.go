@@ -22,7 +22,7 @@ func TestMigrateSaysForWhomItWaits(t *testing.T) {
 	err := sql.Migrate(ctx, conn, "outbox", func(line string) {
 		if strings.Contains(line, fmt.Sprintf("waiting for pid %d (other, role ", holder.PgConn().PID())) {
 			cancel()
-		} else if !strings.Contains(line, "applying version 1") {
+		} else if !strings.Contains(line, "applying version") {
 			t.Fatal(line)
 		}
 	})

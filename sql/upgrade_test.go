@@ -45,6 +45,19 @@ func TestOlderSchemaIsRefusedUntilItIsMigrated(t *testing.T) {
 	checkFunctions(t, conn, "outbox")
 }
 
+// A relay for a pattern could otherwise find it in between, and skip it until its next search.
+func TestNewOutboxNeverHasAnOlderVersion(t *testing.T) {
+	t.Parallel()
+	conn := open(t, stacktest.NewDatabase(t))
+	exec(t, conn, "create schema outbox; create function outbox.require_own_name(regclass) returns void language sql as ''") // as in version 2
+	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil {
+		t.Error("the second migration has replaced a function that is not its own")
+	}
+	if one[bool](t, conn, "select to_regclass('outbox.events') is not null") {
+		t.Error("the first migration was committed alone")
+	}
+}
+
 // Relays of version 1 and their roles have to find all that they use as it was.
 func TestUpgradeKeepsRowsSignaturesAndPrivileges(t *testing.T) {
 	t.Parallel()
