@@ -67,8 +67,9 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Too many skipped events end one term after another. That is logged as one outage, so it must not end with each claim.
-	if isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew; !isSkipping {
+	// Too many skipped events, or scans that fail, end one term after another. That is one outage, so it must not end with each claim.
+	isSkipping := byID || len(claim.Skipped) > 0 && claim.MoreNew
+	if !isSkipping && !t.scansKeepFailing() {
 		t.outage.end()
 	}
 	t.opts.Metrics.ClaimSeconds.Observe(time.Since(t.now).Seconds())

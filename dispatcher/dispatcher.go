@@ -98,6 +98,8 @@ type Dispatcher struct {
 	outage   outage
 	eventLog throttle.Summary
 	stats    *stats.Stats
+	// failedScans is the number of scans in a row that have failed, and so ended their terms. Only the goroutine of Run uses it.
+	failedScans int
 
 	scanInterval    atomic.Int64  // in nanoseconds
 	intervalChanged chan struct{} // wakes the loop or the standby

@@ -12,8 +12,10 @@ import (
 const (
 	// trialInterval is the time between two trials of events that RabbitMQ rejects. Each trial repeats a message in the queues that work.
 	trialInterval = time.Second
-	// maxGates limits the memory for gates. The events of further types wait in the table, until a scan gives their type a turn.
+	// With maxGates gates, marks create no further one. The events of other types then wait in the table until a scan gives their type a turn.
 	maxGates = 1000
+	// maxScannedGates is the same limit for scans. It leaves room for the types of one scan.
+	maxScannedGates = 2 * maxGates
 )
 
 // gates lets events that wait in the table go on, separately for each event type (docs/design.md, "Gates").
@@ -37,9 +39,10 @@ type gate struct {
 	nextPass int64 // lowest sequence number of the events that wait below next; 0 if there is none
 	inFlight int   // number of events from this gate that are in flight
 
+	hasEndedPass bool // whether a whole pass is over
+
 	admitted    int       // number of events that may be claimed now; not for a resume, which admits all
 	nextTrialAt time.Time // when one is admitted, if none is in flight
-	wasSearched bool      // whether a claim has searched for its events
 	isSilent    bool      // whether a confirm has timed out, so that new events have to wait here, too
 }
 
@@ -104,16 +107,15 @@ func (g *gate) add(sequence int64) {
 }
 
 // addScanned records the event types that a scan has found waiting for cause. If isPartial is true, there are too many types for one scan. They
-// then take turns: those of this scan replace the gates that have had a trial and are still closed.
+// then take turns: those of this scan replace the gates that have had a whole pass.
 func (gs *gates) addScanned(cause scanner.WaitsFor, types []scanner.Parked, isPartial bool) {
 	if isPartial {
 		maps.DeleteFunc(gs.byID, func(id gateID, g *gate) bool {
-			return id.cause == cause && g.inFlight == 0 && (gs.isPaused(id.eventType) || g.wasSearched && g.admitted <= 0)
+			return id.cause == cause && g.inFlight == 0 && (gs.isPaused(id.eventType) || g.hasEndedPass)
 		})
 	}
 	for _, first := range types {
-		// The limit is higher than that of add, because up to maxGates may have had no trial yet.
-		if id := (gateID{cause, first.Name}); gs.byID[id] != nil || len(gs.byID) < 2*maxGates {
+		if id := (gateID{cause, first.Name}); gs.byID[id] != nil || len(gs.byID) < maxScannedGates {
 			gs.get(id).add(first.Sequence)
 		}
 	}
@@ -193,7 +195,6 @@ func (gs *gates) searched(search scanner.GateSearch, claim *scanner.Claim) {
 	for _, r := range search {
 		id := gateID{r.Cause, r.Type}
 		g := gs.byID[id]
-		g.wasSearched = true
 		g.passEnd = cmp.Or(g.passEnd, claim.LastSequence)
 		switch {
 		case found[id] < r.Count && !claim.MoreWaiting: // no event waits from next on
@@ -204,8 +205,9 @@ func (gs *gates) searched(search scanner.GateSearch, claim *scanner.Claim) {
 	}
 }
 
-// beginPass begins a pass at a sequence number; 0 means that no event waits.
+// beginPass ends a pass, and begins the next one at a sequence number; 0 means that no event waits.
 func (g *gate) beginPass(start int64) {
+	g.hasEndedPass = true
 	g.next = start
 	g.passEnd = 0
 	g.nextPass = 0

@@ -130,15 +130,16 @@ func TestSilentGateHoldsNewEventsBack(t *testing.T) {
 
 func TestTypesTakeTurnsIfThereAreMoreThanGates(t *testing.T) {
 	simulate(t, func(s *simulation) {
-		const types, scanInterval = 2*maxGates + 500, 2 * time.Second
+		const types, scanInterval = maxScannedGates + 500, 2 * time.Second
 		r := s.start("relay", scanEvery(scanInterval), func(s *settings) { s.BatchSize = 500 })
 		r.broker.rejectIf(func(e *event.Event) bool { return e.Sequence%10 > 0 })
+		s.insertWaiting(10, "type 0000", scanner.ForDestination, 0) // its pass takes longer than a scan interval
 		for i := range types {
 			s.insertWaiting(1, fmt.Sprintf("type %04d", i), scanner.ForDestination, 0)
 		}
-		time.Sleep(4 * scanInterval)
-		if n := s.count(isUnpublished); n != types/10*9 {
-			t.Errorf("%d events wait, want only the %d that are rejected", n, types/10*9)
+		time.Sleep(7 * scanInterval)
+		if n := s.count(func(row *fakeRow) bool { return isUnpublished(row) && row.Sequence%10 == 0 }); n > 0 {
+			t.Errorf("%d events have had no trial", n)
 		}
 		r.broker.answerType("", acked)
 		s.wantPublishedAfter(4 * scanInterval)
@@ -152,7 +153,7 @@ func TestNumberOfGatesIsLimited(t *testing.T) {
 		gs.recordOutcome(&flight{Claimed: scanner.Claimed{Event: event.Event{Type: fmt.Sprint("silent ", i)}}, outcome: timedOut})
 		gs.addScanned(scanner.ForDestination, []scanner.Parked{{Name: fmt.Sprint("scanned ", i), Sequence: i}}, false)
 	}
-	if len(gs.byID) > 2*maxGates {
+	if len(gs.byID) > maxScannedGates {
 		t.Errorf("%d gates", len(gs.byID))
 	}
 }

@@ -16,7 +16,7 @@ const (
 	ownerTimeout = 2 * time.Second
 	// heartbeatInterval is the time between two heartbeats of a busy owner, and between two looks of a standby that expects one.
 	heartbeatInterval = ownerTimeout / 4
-	// failureTimeout is how long the claims or marks of an owner may fail before a standby replaces it.
+	// failureTimeout is how long the claims, marks or scans of an owner may fail before a standby replaces it.
 	failureTimeout = 30 * time.Second
 )
 
@@ -81,7 +81,7 @@ func (d *Dispatcher) planHeartbeat(h *heartbeat) (interval, validFor time.Durati
 	return interval, interval + ownerTimeout
 }
 
-// validityWhileFailing returns for how long the heartbeat of an owner is valid whose claims or marks may be failing. That is ownerTimeout, but
+// validityWhileFailing returns for how long the heartbeat of an owner is valid whose statements may be failing. That is ownerTimeout, but
 // not beyond failureTimeout after the first failure. From then on the result is negative, and each heartbeat has expired when it is written.
 // So a standby takes over, and a relay without a standby just goes on.
 func (d *Dispatcher) validityWhileFailing() time.Duration {

@@ -72,7 +72,14 @@ func (t *term) scanParts() <-chan scanPart {
 // handleScanPart lets the next claims take what a scan has found.
 func (t *term) handleScanPart(part scanPart) error {
 	switch {
+	case part.err != nil:
+		t.failedScans++
+		return part.err
 	case part.isLast:
+		if t.scansKeepFailing() {
+			t.wakeUp.pollAt = time.Time{} // a claim ends the outage
+		}
+		t.failedScans = 0
 		// The shorter of the last two scans counts, so that one stall of the database does not keep scans away for minutes.
 		pause := min(scanPauseFactor*min(part.took, t.scans.lastTook), maxScanPause)
 		t.scans.pausedUntil = time.Now().Add(pause)
@@ -90,8 +97,11 @@ func (t *term) handleScanPart(part scanPart) error {
 	default:
 		t.gates.addScanned(part.cause, part.groups, part.isPartial)
 	}
-	return part.err
+	return nil
 }
+
+// scansKeepFailing reports whether more than one scan in a row has failed. A single one may only have needed a longer timeout.
+func (d *Dispatcher) scansKeepFailing() bool { return d.failedScans > 1 }
 
 // scanWorker runs the scans of a term, beside the loop.
 type scanWorker struct {

@@ -37,7 +37,7 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool)
 		case isOwner:
 			return true
 		case err != nil:
-			// Notifications may have been lost. The owner may have had the same trouble, so its time begins again.
+			// Notifications may have been lost. The owner may have had the same trouble, so the wait for its answer begins again.
 			s = &standby{Dispatcher: d, id: id, hasNews: true, hasFailed: true}
 			d.outage.wait(ctx, err)
 		default:
@@ -102,16 +102,17 @@ func (s *standby) mayTakeOver(lookedAt time.Time) bool {
 // takeOver tries to replace the owner, which may be this relay in its last term, or none.
 func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 	isRenewal := s.owner.Term.IsOfSameRelay(s.id)
-	// If a claim has failed while the other statements work, the new term belongs to the same failure. Otherwise it gets the full time.
-	isSameFailure := isRenewal && !s.hasFailed
+	// A relay whose claims fail renews its term after each failure, and that must not restart its failureTimeout. But if it could not even read
+	// the owner, the whole database was away, and the relay gets the full time again.
+	keepsOutage := isRenewal && !s.hasFailed
 	validFor := ownerTimeout
-	if isSameFailure {
+	if keepsOutage {
 		validFor = s.validityWhileFailing()
 	}
 	if ok, err = s.table.TakeOver(ctx, s.owner.Term, s.id, validFor); !ok {
 		return false, err
 	}
-	if !isSameFailure {
+	if !keepsOutage {
 		s.outage.end()
 	}
 	if !isRenewal {

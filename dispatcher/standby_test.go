@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 // moments returns delays that cover all phases of the heartbeats and of the standby's looks.
@@ -218,6 +220,34 @@ func TestOwnerThatKeepsFailingLetsAStandbyTry(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A new term finds the events at gates only with a scan.
+func TestOwnerWhoseScansKeepFailingLetsAStandbyTry(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		owner := s.start("owner", scanEvery(time.Second))
+		s.start("standby")
+		owner.setFault(failing("scan"))
+		s.insertWaiting(3, "test", scanner.ForDestination, 0)
+		statements := owner.statementsDuring(func() { s.wantPublishedAfter(failureTimeout + 5*time.Second) })
+		if statements["scan"] > 100 {
+			t.Errorf("the owner has run %v", statements)
+		}
+		s.wantOwners("owner", "standby")
+	})
+}
+
+func TestOutageEndsWhenScansWorkAgain(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay", scanEvery(time.Second))
+		r.setFault(failing("scan"))
+		time.Sleep(10 * time.Second)
+		r.setFault(slow(500*time.Millisecond, "scan"))
+		time.Sleep(2 * time.Second)
+		if n := strings.Count(s.log.String(), "waiting for the database"); r.DatabaseError() != nil || n > 2 {
+			t.Errorf("the outage was logged %d times, and the error is %v", n, r.DatabaseError())
+		}
+	})
 }
 
 func TestFailingOwnerThatIsAloneGoesOn(t *testing.T) {
