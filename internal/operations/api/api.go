@@ -62,10 +62,10 @@ func (s *server) routes() http.Handler {
 	mux.Handle("GET /api/events", s.readHandler(s.turns.Reads, s.list))
 	mux.Handle("GET /api/held", s.readHandler(s.turns.Reads, s.listHeld))
 	mux.Handle("GET /api/events/{id}", s.readHandler(s.turns.Reads, s.show))
-	mux.Handle("POST /api/redeliver", s.changeHandler(s.change("redeliver")))
-	mux.Handle("POST /api/discard", s.changeHandler(s.change("discard")))
-	mux.Handle("POST /api/pause", s.changeHandler(s.changePause("pause")))
-	mux.Handle("POST /api/resume", s.changeHandler(s.changePause("resume")))
+	mux.Handle("POST /api/redeliver", s.changeHandler(s.turns.Changes, s.change("redeliver")))
+	mux.Handle("POST /api/discard", s.changeHandler(s.turns.Changes, s.change("discard")))
+	mux.Handle("POST /api/pause", s.changeHandler(s.turns.Pauses, s.changePause("pause")))
+	mux.Handle("POST /api/resume", s.changeHandler(s.turns.Pauses, s.changePause("resume")))
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
 		writeError(w, &httpError{http.StatusNotFound, "unknown path or method; there is GET /api/status, /api/events, /api/events/ID and /api/held, " +
 			"and POST /api/redeliver, /api/discard, /api/pause and /api/resume"})
@@ -104,14 +104,14 @@ func (s *server) readHandler(turns limit.Turns, f endpoint) http.Handler {
 	})
 }
 
-// changeHandler returns the HTTP handler for an endpoint that changes events.
-func (s *server) changeHandler(f endpoint) http.Handler {
+// changeHandler returns the HTTP handler for an endpoint that changes events or pauses. Each request waits for one of turns.
+func (s *server) changeHandler(turns limit.Turns, f endpoint) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.checkChangeAllowed(r); err != nil {
 			writeError(w, err)
 			return
 		}
-		release, err := s.turns.Changes.Take(r.Context(), s.opts.ReadTimeout)
+		release, err := turns.Take(r.Context(), s.opts.ReadTimeout)
 		if err != nil {
 			writeError(w, err)
 			return

@@ -45,10 +45,11 @@ func (t Turns) Take(ctx context.Context, timeout time.Duration) (release func(),
 type OperatorTurns struct {
 	Status  Turns // for the status and the overview, whose answers are small
 	Reads   Turns // for events and lists, each of which can take tens of megabytes
-	Changes Turns // for changes, which keep up to a megabyte of ids, perhaps for hours
+	Changes Turns // for redeliveries and discards, which keep up to a megabyte of ids, perhaps for hours
+	Pauses  Turns // for pause and resume, which are quick, and urgent in an incident
 }
 
 // NewOperatorTurns returns as many turns as fit the memory limit of the Helm chart.
 func NewOperatorTurns() OperatorTurns {
-	return OperatorTurns{Status: NewTurns(8), Reads: NewTurns(3), Changes: NewTurns(8)}
+	return OperatorTurns{Status: NewTurns(8), Reads: NewTurns(3), Changes: NewTurns(8), Pauses: NewTurns(2)}
 }

@@ -104,10 +104,10 @@ func (s *server) handleViews(mux *http.ServeMux, prefix string) {
 	mux.Handle(get+"audit", s.viewHandler("audit", s.turns.Reads, s.audit))
 	mux.Handle(get+"held", s.viewHandler("held", s.turns.Reads, s.held))
 	mux.Handle(get+"pauses", s.viewHandler("pauses", s.turns.Reads, s.pauses))
-	mux.Handle(post+"pause", s.changeHandler(s.pauseHandler("pause")))
-	mux.Handle(post+"resume", s.changeHandler(s.pauseHandler("resume")))
+	mux.Handle(post+"pause", s.changeHandler(s.turns.Pauses, s.pauseHandler("pause")))
+	mux.Handle(post+"resume", s.changeHandler(s.turns.Pauses, s.pauseHandler("resume")))
 	mux.Handle(get+"change", s.requireRole(operator, s.viewHandler("change", s.turns.Reads, s.preview).ServeHTTP))
-	mux.Handle(post+"change", s.changeHandler(s.change))
+	mux.Handle(post+"change", s.changeHandler(s.turns.Changes, s.change))
 }
 
 func (s *server) renderNotFound(w http.ResponseWriter, r *http.Request) {
@@ -134,10 +134,10 @@ func (s *server) viewHandler(name string, turns limit.Turns, load func(r *http.R
 	})
 }
 
-// changeHandler returns the handler of a form that only operators may send.
-func (s *server) changeHandler(handle http.HandlerFunc) http.Handler {
+// changeHandler returns the handler of a form that only operators may send. Each request waits for one of turns.
+func (s *server) changeHandler(turns limit.Turns, handle http.HandlerFunc) http.Handler {
 	return s.requireRole(operator, func(w http.ResponseWriter, r *http.Request) {
-		release, err := s.turns.Changes.Take(r.Context(), s.opts.ReadTimeout)
+		release, err := turns.Take(r.Context(), s.opts.ReadTimeout)
 		if err != nil {
 			s.renderError(w, r, err)
 			return
