@@ -151,7 +151,9 @@ begin atomic
     from changeable c
   ), changed as (
     update only {{.schema}}.events e
-    set status = 'PENDING', waits_for = case when redeliver.bulk or cardinality(ids) > 100 then 'capacity' else 'time' end, waits_on = null,
+    set status = 'PENDING', waits_on = null,
+        -- In a subquery, because an array that comes from a table would otherwise be decompressed again for each event.
+        waits_for = case when redeliver.bulk or (select cardinality(ids)) > 100 then 'capacity' else 'time' end,
         attempts = 0, takeovers = 0,
         first_published_at = coalesce(e.first_published_at, e.published_at), published_at = null, claimed_at = null, wake = null,
         available_at = s.due, due_at = s.due, held_at = null, finished_at = null, claim_id = null, claim_expires_at = null,
