@@ -64,4 +64,5 @@ func CheckOwner(ctx context.Context, db Database, schema string) error {
 // untrustedOwner is the format of a refusal. Its argument is the quoted name of a role.
 const untrustedOwner = "is not used, because it belongs to role %s, whose code would run with the rights of your login. If %[1]s is no tenant, " +
 	"and you trust it with all outboxes: grant outbox_owner to %[1]s (if that role is missing: create role outbox_owner). Otherwise log in as " +
-	"%[1]s itself, not with SET ROLE, or move the outbox (docs/setup.md, \"Trusted roles\")"
+	"%[1]s itself, not with SET ROLE, or move the outbox. The owner of the database counts as a tenant while it has a role " +
+	"outbox_writer_TENANT or outbox_consumer_TENANT: if it is no tenant, revoke that role (docs/setup.md, \"Trusted roles\")"
