@@ -82,15 +82,16 @@ func (p *Pool) Run(ctx context.Context) {
 	}
 }
 
-// separate gives outboxes connections of their own, from the first on, for as long as there are any. It reports whether any outbox got one.
+// separate gives each of the outboxes a connection of its own, in their order, until the limit is reached. It reports whether any got one.
 func (p *Pool) separate(outboxes []string) (isSeparated bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.refusedAt) < p.probation { // if it were tried after each loss, no event would ever be blamed
+	// A loss that separates outboxes blames no event. So if RabbitMQ refuses more connections, trying after each loss would never blame one.
+	if time.Since(p.refusedAt) < p.probation {
 		return false
 	}
 	for i, outbox := range outboxes {
-		if p.own[outbox] != nil { // it was about to publish when it left
+		if p.own[outbox] != nil { // the outbox got its connection while this event was on its way to the shared one
 			continue
 		}
 		if p.free == 0 {
