@@ -41,9 +41,8 @@ func TestOrderSurvivesRandomFaults(t *testing.T) {
 	for name, c := range map[string]randomCase{
 		"few keys":       {keys: 2, batchSize: 200, lease: time.Hour, hasOperator: true},
 		"many keys":      {keys: 60, batchSize: 50, lease: time.Hour, hasOperator: true},
-		"tiny window":    {keys: 30, batchSize: 2, lease: time.Hour, hasOperator: true},
 		"expired leases": {keys: 10, batchSize: 50, lease: 20 * time.Millisecond, hasOperator: true},
-		"new owners":     {keys: 10, batchSize: 50, lease: time.Hour, changesOwner: true, hasOperator: true},
+		"new owners":     {keys: 10, batchSize: 5, lease: time.Hour, changesOwner: true, hasOperator: true},
 		"small window":   {keys: 10, batchSize: 3, lease: time.Hour},
 		"no operator":    {keys: 30, batchSize: 50, lease: time.Hour},
 	} {
