@@ -125,7 +125,7 @@ func TestOptions(t *testing.T) {
 	}
 	o = options("amqps://u:s3cret@h/")
 	o.CAFile = "/nowhere.pem"
-	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "/nowhere.pem") {
+	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "reading the CA file: no such file") {
 		t.Error(err)
 	}
 }

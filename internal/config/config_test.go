@@ -242,7 +242,7 @@ func TestChecks(t *testing.T) {
 		{"--max-attempts=0", "must be 1 to 2147483647"},
 		{"--max-attempts=2147483648", "must be 1 to 2147483647"},
 		{"--confirm-timeout=0", "must be at least 1ms"},
-		{"--confirm-timeout=1m", "must be longer than --confirm-timeout"},
+		{"--lease=0", "must be at least 1ms"},
 		{"--backoff-base=0", "must be at least 1ms"},
 		{"--retention=-1s", "must be at least 0s"},
 		{"--grace=-1s", "must be at least 0s"},
