@@ -16,6 +16,8 @@ const (
 	// memoryLimit is the value for GOMEMLIMIT, in bytes. Without this limit gcPercent would let the heap grow to four times its live size,
 	// which is too much when events are large.
 	memoryLimit = 64 << 20
+	// maxGarbage limits the room for garbage, in bytes. A live heap that large consists of large events, which are cheap to collect.
+	maxGarbage = 48 << 20
 )
 
 // configureGC sets the parameters of the garbage collector, unless the environment variables GOGC and GOMEMLIMIT set them. Until ctx is done,
@@ -38,7 +40,7 @@ func configureGC(ctx context.Context, lookupEnv func(string) (string, bool)) {
 	}
 }
 
-// neededMemory returns the memory outside the heap plus 1.75 times the live heap, in bytes.
+// neededMemory returns the sum of the memory outside the heap, the live heap, and room for garbage, in bytes.
 func neededMemory() int64 {
 	read := func(name string) int64 {
 		sample := []metrics.Sample{{Name: name + ":bytes"}}
@@ -49,5 +51,6 @@ func neededMemory() int64 {
 	for _, class := range []string{"objects", "unused", "free", "released"} {
 		outsideHeap -= read("/memory/classes/heap/" + class)
 	}
-	return outsideHeap + read("/gc/heap/live")*7/4
+	live := read("/gc/heap/live")
+	return outsideHeap + live + min(live*3/4, maxGarbage)
 }
