@@ -263,6 +263,7 @@ func TestFailingOwnerThatIsAloneGoesOn(t *testing.T) {
 				if sent := owner.broker.sequences(""); len(sent) != 5 {
 					t.Errorf("sent %v", sent)
 				}
+				time.Sleep(heartbeatInterval) // until its next heartbeat, the last one has expired
 				s.start("standby")
 				s.wantOwners("owner")
 			})
