@@ -116,7 +116,7 @@ func (h *history) recordInFlightAtClose(id uuid.UUID) {
 	put(&h.atClose, id, true, maxHistory)
 }
 
-// put sets a key of a map. If the map is nil or has limit entries, put begins a new one.
+// put sets a key of a map. If the map is nil or has limit entries, put first replaces it with an empty one.
 func put[K comparable, V any](m *map[K]V, key K, value V, limit int) {
 	if *m == nil || len(*m) >= limit {
 		*m = map[K]V{}

@@ -14,7 +14,7 @@ const reservationLifetime = 5 * time.Second
 // turn numbers the uses of the suspects' channel by silent types. A type gets its first number when it becomes silent.
 type turn int64
 
-// noTurn is the last turn of a type that is not silent. So its suspects go first, which is right because they do not keep the channel long.
+// noTurn stands for the last turn of a type that is not silent. It is the lowest, so such types go first: they keep the channel only briefly.
 const noTurn turn = 0
 
 // reservation keeps the suspects' channel for one type.

@@ -53,7 +53,7 @@ func TestSummaryRemembersFewCauses(t *testing.T) {
 		eventType := strconv.Itoa(i)
 		r.CountEvents(slog.LevelWarn, "rejected", Cause{Detail: eventType, Subject: eventType}, 1)
 	}
-	if len(r.causes) > maxCauses+1 { // one more counts all the others
+	if len(r.causes) > maxCauses+1 { // the extra entry counts the causes beyond the limit
 		t.Errorf("%d causes are remembered", len(r.causes))
 	}
 }

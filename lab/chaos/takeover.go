@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// aftermath is how long after the recovery from a fault it still explains a takeover. Relays may notice a fault only when a timeout is over,
+// aftermath is how long a fault still explains takeovers after the system has recovered. Relays may notice a fault only when a timeout is over,
 // and the longest of those is the confirm timeout.
 const aftermath = 10 * time.Second
 
