@@ -127,14 +127,19 @@ func TestLockedOutboxesLeaveConnectionsForOthers(t *testing.T) {
 	if reason := r.Health().NotReady[locked[0]]; !strings.Contains(reason, "locked the table") {
 		t.Errorf("the reason is %q", reason)
 	}
+	// All locked outboxes have just begun new claims, and repeat them quickly during the first second. So the samples span five seconds.
 	const samples = 100
 	waiting := 0
+	nextSample := time.Tick(5 * time.Second / samples)
 	for range samples {
+		<-nextSample
 		s.enqueue("outbox")
 		s.expectFrom(t, "outbox")
 		waiting += s.sessions("wait_event = 'relation'")
 	}
-	if waiting > samples*scanner.MinConns/2 {
+	// The claim, the scan and the pruning of each outbox wait for a tenth of the time, which makes three connections. Without pauses
+	// between their attempts they would use all.
+	if waiting > samples*scanner.MinConns*3/4 {
 		t.Errorf("on average %d connections wait for a lock", waiting/samples)
 	}
 	check(tx.Rollback(t.Context()))
