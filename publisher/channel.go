@@ -3,6 +3,7 @@ package publisher
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -22,6 +23,8 @@ type channel struct {
 	*amqp.Channel
 	ctx     context.Context  // done when the channel is closed or the session is lost; its cause says why
 	returns chan amqp.Return // receives the messages that RabbitMQ returns because no queue is bound
+
+	isRetired atomic.Bool // whether the relay has closed it after RabbitMQ had answered all its messages
 }
 
 // openChannel opens a channel that can hold a number of unread returns. If it is closed, the session is lost, unless a message or this
@@ -87,6 +90,7 @@ func (s *session) replaceMainChannel() error {
 	former := s.former
 	if s.main != nil && !s.main.IsClosed() {
 		if former != nil {
+			former.isRetired.Store(!former.IsClosed())
 			_ = former.Close() // fails only if the channel or the connection is closed anyway
 		}
 		former = s.main

@@ -90,7 +90,7 @@ func (s *session) awaitConfirm(ctx context.Context, m *message, d *delivery) (ca
 	case <-ctx.Done():
 	}
 	// When a channel is closed, the AMQP client reports a nack for each message without an answer.
-	if d.isOver() && (confirm.Acked() || !d.channel.IsClosed()) {
+	if d.isOver() && (confirm.Acked() || !d.channel.IsClosed() || d.channel.isRetired.Load()) {
 		if m.outcome = answerOutcome(m.dest, confirm.Acked(), s.forget(d) && !d.isDelayed); !confirm.Acked() {
 			chans.Signal(s.nacked)
 		}

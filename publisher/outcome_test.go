@@ -191,6 +191,7 @@ func TestNacksReplaceTheMainChannel(t *testing.T) {
 	declareQueue(t, ch, "fine", "outbox", "fine", nil)
 	s, sent := b.currentSession(), 100
 	first := s.mainChannel()
+	readLate := b.Publish(t.Context(), newEvents("full", 10))
 	inFlight := b.Publish(t.Context(), newEvents("fine", 100))
 	stacktest.Eventually(t, "the first channel is closed, after two replacements", func() bool {
 		b.want(b.publish(newEvents("full", 1)...), "1 nacked")
@@ -200,6 +201,9 @@ func TestNacksReplaceTheMainChannel(t *testing.T) {
 		return first.IsClosed()
 	})
 	b.want(inFlight(t.Context()), "100 acked")
+	stopped, stop := context.WithCancel(t.Context()) // so that no outcome can come from sending the events again
+	stop()
+	b.want(readLate(stopped), "10 nacked")
 	if n := queueLength(t, ch, "fine"); n != sent || b.currentSession() != s {
 		t.Errorf("%d messages for %d events, or a new connection", n, sent)
 	}
