@@ -100,6 +100,9 @@ type Dispatcher struct {
 	stats    *stats.Stats
 	// failedScans is the number of scans in a row that have failed, and so ended their terms. Only the goroutine of Run uses it.
 	failedScans int
+	// believesItOwns is true from a takeover until the relay gives up the outbox, or logs that it has lost it. So it stays true between two
+	// terms if the first has ended with an error. Only the goroutine of Run uses it.
+	believesItOwns bool
 
 	scanInterval    atomic.Int64  // in nanoseconds
 	intervalChanged chan struct{} // wakes the loop or the standby
@@ -161,7 +164,7 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 		case ctx.Err() != nil || errors.Is(err, errNoBroker):
 			d.resign(graceCtx, id)
 		case errors.Is(err, scanner.ErrTermOver):
-			d.opts.Logger.Warn("this relay has lost the outbox", "error", err)
+			d.logLoss()
 		case errors.Is(err, scanner.ErrWentBack):
 			d.opts.Logger.Info("searching the outbox from its start again", "error", err)
 		default:

@@ -58,6 +58,9 @@ func (s *standby) look(ctx context.Context) (isOwner bool, err error) {
 	previous := s.owner
 	s.owner = owner
 	s.updateExpectation(owner.Heartbeat != previous.Heartbeat)
+	if s.believesItOwns && !owner.Term.IsOfSameRelay(s.id) {
+		s.logLoss()
+	}
 
 	if s.mayTakeOver(lookedAt) {
 		if isOwner, err = s.takeOver(ctx); isOwner || err != nil {
@@ -112,6 +115,7 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 	if ok, err = s.table.TakeOver(ctx, s.owner.Term, s.id, validFor); !ok {
 		return false, err
 	}
+	s.believesItOwns = true
 	if !keepsOutage {
 		s.outage.end()
 	}
@@ -119,6 +123,12 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 		s.opts.Logger.Info("this relay owns the outbox", "previous_owner", cmp.Or(s.owner.Instance, "none"))
 	}
 	return true, nil
+}
+
+// logLoss logs that the outbox was taken from this relay.
+func (d *Dispatcher) logLoss() {
+	d.believesItOwns = false
+	d.opts.Logger.Warn("this relay has lost the outbox", "error", scanner.ErrTermOver)
 }
 
 // awaitNextLook waits until the standby has to look at the owner again.
@@ -157,6 +167,7 @@ func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 	defer cancel()
 	if ok, _ := d.table.Resign(ctx, id); ok {
+		d.believesItOwns = false
 		d.opts.Logger.Info("this relay has given up the outbox")
 		d.notifyOthers(ctx)
 	}

@@ -304,3 +304,19 @@ func TestOutageOfTheDatabaseDoesNotCountAgainstTheNextTerm(t *testing.T) {
 		s.wantOwners("owner")
 	})
 }
+
+// The owner's term ends because of an error, and another relay takes over before the owner can begin a new one.
+func TestLossOfTheOutboxDuringAnOutageIsLogged(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		owner := s.start("owner")
+		s.start("standby")
+		owner.setFault(failing("claim", "heartbeat", "read owner", "take over"))
+		s.trickle("test", 100*time.Millisecond, 5*time.Second)
+		owner.setFault(nil)
+		time.Sleep(time.Minute)
+		s.wantOwners("owner", "standby")
+		if n := strings.Count(s.log.String(), `"this relay has lost the outbox" relay=owner`); n != 1 {
+			t.Errorf("the loss was logged %d times", n)
+		}
+	})
+}
