@@ -50,6 +50,7 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 		return false, nil
 	}
 	r.CommonArgs = t.commonArgs()
+	r.TryShort = t.expectsOnlyNew(r.LookAhead)
 	r.MaxBytes = t.opts.Budget.reserve()
 	defer t.opts.Budget.add(-r.MaxBytes)
 	_, byID := r.Search.(scanner.IDSearch)
@@ -81,6 +82,17 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 		return false, fmt.Errorf("%d new events can't be claimed: the log names some of them", t.skipped.newEvents)
 	}
 	return true, nil
+}
+
+// expectsOnlyNew reports whether the next claim will probably find a few new events, and nothing else that it has to report. A wrong guess
+// costs only time, because the claim checks everything itself.
+func (t *term) expectsOnlyNew(lookAhead time.Duration) bool {
+	for _, dueAt := range t.dueAt {
+		if dueAt.Before(t.now.Add(lookAhead)) {
+			return false
+		}
+	}
+	return t.wakeUp.reason == ReasonNotify && len(t.gates.pauses) == 0
 }
 
 // searches contains a function for each kind of waiting events. Each returns a search for at most limit of them, or nil if none is due.
@@ -166,7 +178,7 @@ func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
 
 	if len(claim.Events) > 0 {
 		t.opts.Metrics.InFlight.Set(float64(len(t.inFlight)))
-		t.opts.Logger.Debug("claimed", "claim_id", claim.ID, "events", len(claim.Events), "wake", reason)
+		t.opts.Logger.Debug("claimed", "claim_id", claim.ID, "events", len(claim.Events), "wake", reason, "short", claim.IsShort)
 	}
 }
 

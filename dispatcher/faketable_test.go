@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -40,7 +41,8 @@ type fakeRow struct {
 // fakeSession is the access of one relay to a fakeTable.
 type fakeSession struct {
 	*fakeTable
-	instance string
+	instance   string
+	shortTries atomic.Int64 // number of claims with TryShort
 
 	// fakeTable.mu guards these fields.
 	fault      faultFunc
@@ -124,6 +126,9 @@ func (s *fakeSession) Resign(ctx context.Context, term scanner.Term) (ok bool, e
 
 func (s *fakeSession) Claim(ctx context.Context, _ *scanner.Frontier, r *scanner.Request) (claim scanner.Claim, err error) {
 	err = s.executeAsOwner(ctx, "claim", r.Term, func() {
+		if r.TryShort {
+			s.shortTries.Add(1)
+		}
 		claim = scanner.Claim{ID: uuid.New(), State: s.state(&r.CommonArgs), LastSequence: int64(len(s.rows))}
 		isFound := matcher(r.Search)
 		for _, row := range s.rows {

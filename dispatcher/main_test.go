@@ -176,7 +176,8 @@ type settings struct {
 	lease    time.Duration
 	listener Listener
 
-	afterStatement func() // if not nil, called before the relay gets the answer to a statement
+	afterStatement func()            // if not nil, called before the relay gets the answer to a statement
+	wrapTable      func(Table) Table // if not nil, returns the Table that the relay uses
 }
 
 // defaultOptions returns the options of a relay that scans only once, so that a test fails if it needs a scan. Its window has room for 200
@@ -205,10 +206,13 @@ func (o *outbox) start(changes ...func(*settings)) *relay {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	table := scanner.New(db, scanner.Options{
+	var table Table = scanner.New(db, scanner.Options{
 		Schema: "outbox", Instance: fmt.Sprintf("relay %p", r), Lease: s.lease, MaxEventBytes: 1 << 20, Retention: 72 * time.Hour,
 		ContinueAfterDead: s.Policy.ContinueAfterDead,
 	})
+	if s.wrapTable != nil {
+		table = s.wrapTable(table)
+	}
 	r.Dispatcher = New(s.Options, table, o.broker, s.listener)
 	ctx, cancel := context.WithCancel(o.t.Context())
 	done := make(chan int)

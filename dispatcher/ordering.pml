@@ -1,4 +1,4 @@
-/* A model of the order of one key (docs/design.md, "Order"): keys.go, claim.go, send.go, mark.go, skipped.go and claim.sql.
+/* A model of the order of one key (docs/design.md, "Order"): keys.go, claim.go, send.go, mark.go, skipped.go and both claim statements.
  * `make model` checks it.
  *
  * Each event is live or bulk. Any send may fail, any row may be locked, and a mark may take any time. Any claim may find that an event has
@@ -147,6 +147,18 @@ inline claim() {
   e = 0; i = 0; earlier = 0; first_left = 0; fits = false; search = 0; first_held = N; follows_only_held = false
 }
 
+/* short_claim.sql. It takes all new events, and moves the frontier behind them. If one of them is unusual, or is locked, or a trigger
+ * keeps it unchanged, it takes none. That changes nothing, so the model has no step for it. */
+inline claim_short() {
+#ifndef BROKEN_SHORT_CLAIM_LEAVES_OUT_AN_UNUSUAL_EVENT
+  for (e : 0 .. N - 1) { if :: is_new(e) -> admit(e) :: else fi }
+  frontier = N;
+#else
+  for (e : 0 .. N - 1) { if :: is_new(e) -> admit(e) :: skip fi }
+#endif
+  e = 0; i = 0; earlier = 0
+}
+
 /* A mark needs the claim. */
 inline mark(e) {
   if
@@ -200,6 +212,7 @@ end:
        fi;
        claim()
      }
+  :: atomic { any(is_new) -> claim_short() }
   :: atomic { to_search && any(is_known) -> to_search = false; has_moved = true; has_waited = true } /* keys.search */
   :: atomic { /* send */
        !is_sending && len(queue) > 0 -> is_sending = true;

@@ -19,6 +19,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 // randomCase is the set-up of one run of the random test.
@@ -26,6 +27,7 @@ type randomCase struct {
 	keys, batchSize int
 	lease           time.Duration
 	changesOwner    bool
+	isMostlyNew     bool // whether few events are bulk, scheduled or retried, so that the short and the general claim take turns
 	hasOperator     bool // whether somebody calls the SQL functions and changes events by hand; if not, no scan hides a lost wake-up
 }
 
@@ -44,6 +46,8 @@ func TestOrderSurvivesRandomFaults(t *testing.T) {
 		"expired leases": {keys: 10, batchSize: 50, lease: 20 * time.Millisecond, hasOperator: true},
 		"new owners":     {keys: 10, batchSize: 5, lease: time.Hour, changesOwner: true, hasOperator: true},
 		"small window":   {keys: 10, batchSize: 3, lease: time.Hour},
+		"short claims":   {keys: 3, batchSize: 50, lease: time.Hour, isMostlyNew: true},
+		"short, by hand": {keys: 10, batchSize: 50, lease: time.Hour, isMostlyNew: true, hasOperator: true},
 		"no operator":    {keys: 30, batchSize: 50, lease: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -61,6 +65,8 @@ type randomRun struct {
 	seed   string
 	isCalm atomic.Bool  // whether the writers and the faults have stopped
 	delay  atomic.Int64 // nanoseconds for which the answer to each statement of a relay is delayed
+
+	shortClaims, generalClaims atomic.Int64 // without those that have found no event
 
 	eventsMu sync.Mutex
 	events   map[string][]*expectation // by ordering key; an event's aggregate_id is its index
@@ -109,10 +115,12 @@ func (r *randomRun) run() {
 		return r.count("status not in ('PUBLISHED', 'DISCARDED')") == 0
 	})
 	r.checkEnd()
+	r.t.Logf("%d claims of events were short, and %d were general", r.shortClaims.Load(), r.generalClaims.Load())
 }
 
 func (r *randomRun) startRelay() *relay {
 	return r.start(func(s *settings) {
+		s.wrapTable = func(table Table) Table { return &guessingTable{table, r, r.dice("guesses")} }
 		s.BatchSize = r.batchSize
 		s.lease = r.lease
 		s.afterStatement = func() { time.Sleep(time.Duration(r.delay.Load())) }
@@ -122,6 +130,25 @@ func (r *randomRun) startRelay() *relay {
 			s.Policy.MaxAttempts = 2
 		}
 	})
+}
+
+// guessingTable tries the short claim at random, also when the relay would not, because no wrong guess may do harm.
+type guessingTable struct {
+	Table
+	run  *randomRun
+	dice *rand.Rand
+}
+
+func (g *guessingTable) Claim(ctx context.Context, f *scanner.Frontier, r *scanner.Request) (scanner.Claim, error) {
+	r.TryShort = g.dice.IntN(4) > 0
+	claim, err := g.Table.Claim(ctx, f, r)
+	switch {
+	case claim.IsShort:
+		g.run.shortClaims.Add(1)
+	case len(claim.Events) > 0:
+		g.run.generalClaims.Add(1)
+	}
+	return claim, err
 }
 
 // expect calls use with the expectation of an event, and with those of the earlier events of its key.
@@ -168,7 +195,7 @@ func (r *randomRun) answer(_ context.Context, e *event.Event) event.Outcome {
 		x.answers++
 		dice = r.dice("answer", e.OrderingKey, e.AggregateID, x.answers)
 	})
-	if !r.isCalm.Load() {
+	if !r.isCalm.Load() && r.mayBeUnusual(dice) {
 		switch n := dice.IntN(400); {
 		case n < 2:
 			return nacked
@@ -192,7 +219,7 @@ func (r *randomRun) write(conn *pgx.Conn, writer int) {
 	for left := min(1000, 150*r.batchSize); left > 0 && !r.isCalm.Load(); time.Sleep(upTo(dice, 30*time.Millisecond)) {
 		key := fmt.Sprint(writer, "/", dice.IntN(r.keys))
 		rows := make([]string, 1+dice.IntN(4))
-		if dice.IntN(60) == 0 {
+		if dice.IntN(60) == 0 && r.mayBeUnusual(dice) {
 			rows = make([]string, 2*maxQueue)
 		}
 		for i := range rows {
@@ -217,7 +244,9 @@ func (r *randomRun) write(conn *pgx.Conn, writer int) {
 func (r *randomRun) drawEvent(dice *rand.Rand, key string) string {
 	x := &expectation{}
 	due := "now()"
+	mayBeUnusual := r.mayBeUnusual(dice)
 	switch n := dice.IntN(100); {
+	case !mayBeUnusual:
 	case n < 5:
 		due = fmt.Sprintf("now() + interval '%d ms'", dice.IntN(300))
 	case n < 25: // the producer has given its own idea of now
@@ -229,5 +258,8 @@ func (r *randomRun) drawEvent(dice *rand.Rand, key string) string {
 	r.eventsMu.Lock()
 	defer r.eventsMu.Unlock()
 	r.events[key] = append(r.events[key], x)
-	return fmt.Sprintf("('%s', %d, 'type %d', %t, %s)", key, len(r.events[key])-1, dice.IntN(3), dice.IntN(10) == 0, due)
+	return fmt.Sprintf("('%s', %d, 'type %d', %t, %s)", key, len(r.events[key])-1, dice.IntN(3), mayBeUnusual && dice.IntN(10) == 0, due)
 }
+
+// mayBeUnusual draws whether an event or an answer may be unusual.
+func (r *randomRun) mayBeUnusual(dice *rand.Rand) bool { return !r.isMostlyNew || dice.IntN(30) == 0 }

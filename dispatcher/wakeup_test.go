@@ -53,6 +53,26 @@ func TestEachEventIsFoundInTimeAndRecordsWhy(t *testing.T) {
 	})
 }
 
+func TestShortClaimIsTriedOnlyIfItIsLikelyToDo(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay")
+		tries := func() int64 {
+			s.trickle("test", 100*time.Millisecond, time.Second)
+			return r.session.shortTries.Swap(0)
+		}
+		s.insertWaiting(1, "later", scanner.ForSchedule, time.Hour)
+		if n := tries(); n != 10 {
+			t.Errorf("%d tries for 10 events", n)
+		}
+		for i := range 20 {
+			s.insertWaiting(1, "soon", scanner.ForSchedule, time.Duration(i+1)*100*time.Millisecond)
+		}
+		if n := tries(); n != 1 {
+			t.Errorf("%d tries while scheduled events are due soon, want only the one that finds them", n)
+		}
+	})
+}
+
 func TestLostNotificationCostsAtMostAScanInterval(t *testing.T) {
 	for name, wake := range map[string]func(*settings){"notify": func(*settings) {}, "none": withoutListener} {
 		t.Run(name, func(t *testing.T) {

@@ -34,6 +34,10 @@ type Request struct {
 	MaxBytes  int64 // limits the total of Event.Size, but the first event is claimed even if it is larger
 	ListOnly  bool  // skip all events instead of claiming them, without reading their contents
 
+	// TryShort says that probably a few ordinary new events wait, and nothing else. If so, the claim is quicker; if not, it is slower. The
+	// result is the same. It is ignored with Search or ListOnly.
+	TryShort bool
+
 	AloneAfter   int // an event with so many takeovers is claimed alone
 	MaxTakeovers int // the contents of an event with so many takeovers are not read
 
@@ -58,6 +62,7 @@ type Claim struct {
 
 	MoreNew     bool // whether new events did not fit the limits
 	MoreWaiting bool // whether events of the Search did not fit the limits
+	IsShort     bool // whether the short statement was enough (Request.TryShort)
 }
 
 // Claimed is a claimed event, with the facts that decide whether it can be sent now.
@@ -89,16 +94,42 @@ type Candidate struct {
 //
 // If [IsRefusal] is true for the error, nothing has changed. After any other error events may have been claimed, so the caller has to begin a
 // new term.
-func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, error) {
+func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (claim Claim, err error) {
+	isDone := false
+	if r.TryShort && r.Search == nil && !r.ListOnly {
+		claim, isDone, err = s.claimShort(ctx, f, r)
+	}
+	if !isDone && err == nil {
+		claim, err = s.claimGeneral(ctx, f, r)
+	}
+	if err != nil {
+		return Claim{}, fmt.Errorf("claiming events: %w", err)
+	}
+	return claim, nil
+}
+
+// newClaim returns an empty claim with a new id, and the arguments that the short and the general statement have in common.
+func (s *Scanner) newClaim(f *Frontier, r *Request) (Claim, namedArgs) {
 	claim := Claim{ID: uuid.New()}
-	args := f.args(&r.CommonArgs)
 	busyKeys := slices.Collect(maps.Keys(r.KeyStarts))
-	maps.Copy(args, namedArgs{
-		"claim_id": pgUUID(claim.ID), "lease": s.opts.Lease, "max_events": r.MaxEvents, "max_bytes": r.MaxBytes, "list_only": r.ListOnly,
-		"max_event_bytes": s.opts.MaxEventBytes, "alone_after": r.AloneAfter, "max_takeovers": r.MaxTakeovers,
-		"continue_after_dead": s.opts.ContinueAfterDead,
-		"busy_keys":           busyKeys, "key_starts": column(busyKeys, func(key string) int64 { return r.KeyStarts[key] }),
-	})
+	args := f.args(&r.CommonArgs)
+	args["claim_id"] = pgUUID(claim.ID)
+	args["lease"] = s.opts.Lease
+	args["continue_after_dead"] = s.opts.ContinueAfterDead
+	args["busy_keys"] = busyKeys
+	args["key_starts"] = column(busyKeys, func(key string) int64 { return r.KeyStarts[key] })
+	return claim, args
+}
+
+// claimGeneral claims events with claim.sql.
+func (s *Scanner) claimGeneral(ctx context.Context, f *Frontier, r *Request) (Claim, error) {
+	claim, args := s.newClaim(f, r)
+	args["max_events"] = r.MaxEvents
+	args["max_bytes"] = r.MaxBytes
+	args["alone_after"] = r.AloneAfter
+	args["list_only"] = r.ListOnly
+	args["max_event_bytes"] = s.opts.MaxEventBytes
+	args["max_takeovers"] = r.MaxTakeovers
 	statement := s.statements.Claim["new"]
 	if r.Search != nil {
 		statement = r.Search.statement(s.statements, f, args)
@@ -107,7 +138,7 @@ func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, er
 	var unclaimed []Candidate
 	err := s.queryClaim(ctx, statement, args, func(rows pgx.Rows) (err error) {
 		if err = seen.read(rows, columns{"unclaimed": &unclaimed}); err == nil {
-			claim.Events, err = s.readEvents(rows)
+			claim.Events, err = s.readEvents(rows, columns{})
 		}
 		return err
 	})
@@ -115,7 +146,7 @@ func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, er
 		err = f.check(&seen)
 	}
 	if err != nil {
-		return Claim{}, fmt.Errorf("claiming events: %w", err)
+		return Claim{}, err
 	}
 	claim.State = seen.state()
 	claim.LastSequence = seen.lastSequence
@@ -124,7 +155,8 @@ func (s *Scanner) Claim(ctx context.Context, f *Frontier, r *Request) (Claim, er
 		case e.Fits:
 			claim.Skipped = append(claim.Skipped, e)
 		case e.WaitsFor == ForRelay:
-			claim.MoreNew, seen.firstNew = true, min(cmp.Or(seen.firstNew, e.Sequence), e.Sequence)
+			claim.MoreNew = true
+			seen.firstNew = min(cmp.Or(seen.firstNew, e.Sequence), e.Sequence)
 		default:
 			claim.MoreWaiting = true
 		}

@@ -107,7 +107,9 @@ func TestCostDoesNotGrow(t *testing.T) {
 				return buffers
 			}
 			small, large := measure(600), measure(5400)
-			for _, statement := range []string{"Claim new", "Claim lane", "Claim gates", "Claim keys", "Claim ids", "Mark", "MarkPublished", "FindPrunable"} {
+			for _, statement := range []string{
+				"ShortClaim", "Claim new", "Claim lane", "Claim gates", "Claim keys", "Claim ids", "Mark", "MarkPublished", "FindPrunable",
+			} {
 				if small[statement] == 0 || large[statement] > 2*small[statement]+20 { // the indexes become deeper
 					t.Errorf("%s reads %d buffers beside 600 events, and %d beside 6,000", statement, small[statement], large[statement])
 				}
@@ -137,7 +139,10 @@ func runEachStatement(o *owner, table *table) {
 	table.insert(1, "ordering_key", "'busy'")
 	n := one[int64](table, "select last_value from outbox.events_sequence_seq")
 	o.request.KeyStarts = map[string]int64{"busy": n}
+	o.request.TryShort = true
 	claim := o.mustClaim(nil, n)
+	o.request.TryShort = false
+	o.mustClaim(nil)
 	for _, step := range []struct {
 		mark   Mark
 		search Search

@@ -2,6 +2,7 @@ package scanner
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -24,8 +25,9 @@ func (c columns) targets(rows pgx.Rows) []any {
 	return targets
 }
 
-// readEvents reads one claimed event from each remaining row, and returns them in the order of their sequence numbers.
-func (s *Scanner) readEvents(rows pgx.Rows) (events []Claimed, err error) {
+// readEvents reads one claimed event from each remaining row, and returns them in the order of their sequence numbers. It also reads the
+// columns in more. Columns that the statement does not return leave their fields zero.
+func (s *Scanner) readEvents(rows pgx.Rows, more columns) (events []Claimed, err error) {
 	var e Claimed
 	var createdAt pgtype.Timestamptz // not a time.Time, because the column may contain infinity
 	var age, dueIn float64
@@ -33,23 +35,28 @@ func (s *Scanner) readEvents(rows pgx.Rows) (events []Claimed, err error) {
 	var earlier pgtype.UUID
 	var contentType pgtype.Text
 	var payload, payloadBytes []byte
-	targets := columns{
+	var bulk pgtype.Bool
+	maps.Copy(more, columns{
 		"id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age, "due_in": &dueIn, "bytes": &size,
-		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "takeovers": &e.Takeovers, "waits_for": (*string)(&e.WaitedFor), "bulk": &e.Bulk,
+		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "takeovers": &e.Takeovers, "waits_for": (*string)(&e.WaitedFor), "bulk": &bulk,
 		"ordering_key": &e.OrderingKey, "holds_key": &e.HoldsKey, "was_held": &e.Held, "earlier": &earlier, "is_scheduled": &e.IsScheduled,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &payload,
 		"payload_bytes": &payloadBytes, "properties": &e.Properties, "mandatory": &e.Mandatory,
-	}.targets(rows)
+	})
+	targets := more.targets(rows)
 	blank := event.Event{Outbox: s.opts.Name, Source: s.source, ClaimedAt: time.Now()}
 	for rows.Next() {
 		e.Event = blank
 		if err := rows.Scan(targets...); err != nil {
 			return nil, err
 		}
-		e.Earlier, e.DueIn = uuid.NullUUID{UUID: earlier.Bytes, Valid: earlier.Valid}, event.ToDuration(dueIn)
+		e.Bulk = bulk.Bool
+		e.Earlier = uuid.NullUUID{UUID: earlier.Bytes, Valid: earlier.Valid}
+		e.DueIn = event.ToDuration(dueIn)
 		if createdAt.InfinityModifier == pgtype.Finite {
-			e.CreatedAt, e.LagAtClaim = createdAt.Time, event.ToDuration(age)
+			e.CreatedAt = createdAt.Time
+			e.LagAtClaim = event.ToDuration(age)
 		}
 		if size > s.opts.MaxEventBytes {
 			e.Oversize = size

@@ -77,12 +77,20 @@ func (seen *summaryRow) read(rows pgx.Rows, more columns) error {
 	if !rows.Next() {
 		return cmp.Or(rows.Err(), pgx.ErrNoRows)
 	}
+	maps.Copy(more, seen.frontierColumns())
 	maps.Copy(more, columns{
-		"is_owner": &seen.isOwner, "now": &seen.now, "pauses": &seen.pauses, "first_new": (*zeronull.Int8)(&seen.firstNew),
+		"is_owner": &seen.isOwner, "pauses": &seen.pauses, "first_new": (*zeronull.Int8)(&seen.firstNew),
 		"head_lanes": &seen.headLanes, "head_times": &seen.headTimes, "head_sequences": &seen.headSequences,
-		"snapshot": &seen.snapshot, "above_xmax": &seen.aboveXmax, "last_sequence": &seen.lastSequence, "sequence_file": &seen.sequenceFile,
 	})
 	return rows.Scan(more.targets(rows)...)
+}
+
+// frontierColumns returns the fields for the columns of frontier_columns.sql.
+func (seen *summaryRow) frontierColumns() columns {
+	return columns{
+		"now": &seen.now, "snapshot": &seen.snapshot, "above_xmax": &seen.aboveXmax,
+		"last_sequence": &seen.lastSequence, "sequence_file": &seen.sequenceFile,
+	}
 }
 
 func (seen *summaryRow) state() State {
@@ -120,6 +128,17 @@ func (f *Frontier) args(v *CommonArgs) namedArgs {
 	}
 }
 
+// earliestLane returns the earliest of the positions at which the searches of the lanes begin.
+func (f *Frontier) earliestLane() position {
+	earliest := f.lanes[Lanes[0]]
+	for _, lane := range Lanes {
+		if f.lanes[lane].time.Before(earliest.time) {
+			earliest = f.lanes[lane]
+		}
+	}
+	return earliest
+}
+
 // check returns an error if a claim shows that the frontier is no longer valid.
 func (f *Frontier) check(seen *summaryRow) error {
 	wasRestarted := f.sequenceFile != 0 && f.sequenceFile != seen.sequenceFile // it may have reached its old value again
@@ -147,8 +166,11 @@ func (f *Frontier) advance(seen *summaryRow) {
 		}
 		// seen.lastSequence may have been assigned after the snapshot, so it counts only next time. Copied events may have higher numbers.
 		assigned := min(max(f.lastSequence, seen.highestClaimed), seen.lastSequence)
-		f.open, f.floor, f.lastSequence = open, position{seen.now, assigned + 1}, seen.lastSequence
-		f.nextNew, f.lanes = f.floor.sequence, map[WaitsFor]position{}
+		f.open = open
+		f.floor = position{seen.now, assigned + 1}
+		f.lastSequence = seen.lastSequence
+		f.nextNew = f.floor.sequence
+		f.lanes = map[WaitsFor]position{}
 		for _, lane := range Lanes {
 			f.lanes[lane] = position{time: seen.now}
 		}

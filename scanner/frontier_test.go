@@ -71,6 +71,7 @@ func TestEveryCommitIsClaimedWithoutAScan(t *testing.T) {
 		default:
 		}
 		o.request.MaxEvents = 1 + rand.N(20)
+		o.request.TryShort = rand.N(4) > 0
 		o.mark(o.claim([]Search{nil, LaneSearch{ForCapacity, 3}, IDSearch{}}[rand.N(3)]), published)
 	}
 	o.mark(o.claim(nil), published)
@@ -112,6 +113,7 @@ func TestSequenceOrClockThatGoesBackIsNoticed(t *testing.T) {
 			o.markAll(nil, published)
 			goBack(table, o)
 			table.insert(1)
+			o.request.TryShort = true
 			if _, err := o.tryClaim(nil); !errors.Is(err, ErrWentBack) {
 				t.Errorf("the claim returns %v", err)
 			}

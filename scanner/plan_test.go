@@ -79,6 +79,7 @@ var wantedIndexes = map[string]string{
 	"Claim gates":   "by_key due new parked",
 	"Claim keys":    "by_key by_key due new",
 	"Claim ids":     "by_key due pkey",
+	"ShortClaim":    "by_key due new",
 	"Mark":          "pkey pkey",
 	"MarkPublished": "pkey",
 	"Scan":          "due new parked",

@@ -11,6 +11,7 @@ import (
 // statement/mark_published.sql. The comment at the top of each file describes the parameters, which are passed by their names, and the result.
 type Statements struct {
 	Claim          map[string]string // by the name of the search in fragment/search.sql
+	ShortClaim     string
 	Mark           string
 	MarkPublished  string
 	Scan           string

@@ -1,7 +1,11 @@
-{{- /* The searches of claim.sql (scanner.Search). All but the last also list the new events, one more than a claim can take. */ -}}
+{{- /* The searches of claim.sql (scanner.Search). All but the last also list the new events, one more than a claim can take.
+         lane    the first @count due events of @lane, from @lane_time and @lane_sequence on
+         gates   for each of @types: the first @counts events that wait for @causes, from the sequence number @starts on
+         keys    for each of @keys: the first @count held events from @starts on, up to one that waits for something else
+         ids     the events with @ids */ -}}
 {{if ne .search "ids"}}
 (select {{template "candidate_columns.sql"}} from only {{.schema}}.events
- where waits_for = 'relay' and sequence >= (select least(@next_new::bigint, sequence) from ended) and {{template "is_claimable.sql"}}
+ where {{template "is_new.sql"}}
  order by sequence limit @max_events::int + 1)
 {{end}}
 {{if eq .search "lane"}} union all

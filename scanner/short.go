@@ -1,0 +1,62 @@
+package scanner
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+// maxShortClaim is the maximum number of events in a short claim. With more, the start of the general statement hardly matters.
+const maxShortClaim = 32
+
+// claimShort tries to claim the new events with short_claim.sql, which takes about half the time of claim.sql. If ok is true, the result is
+// the one that claim.sql would have had. If not, something is unusual or there is no new event, and the table and the frontier are unchanged.
+func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (claim Claim, ok bool, err error) {
+	claim, args := s.newClaim(f, r)
+	maxEvents := min(r.MaxEvents, maxShortClaim)
+	args["max_events"] = maxEvents
+	args["max_event_bytes"] = min(r.MaxBytes/int64(maxEvents), int64(s.opts.MaxEventBytes))
+	args["lanes_time"] = f.earliestLane().searchTime()
+
+	seen := summaryRow{isOwner: true} // or no event would be claimed
+	var found int
+	err = s.queryClaim(ctx, s.statements.ShortClaim, args, func(rows pgx.Rows) (err error) {
+		inEachRow := seen.frontierColumns()
+		inEachRow["found"] = &found
+		claim.Events, err = s.readEvents(rows, inEachRow)
+		return err
+	})
+	switch {
+	case IsRefusal(err):
+		return Claim{}, false, nil
+	case err != nil || len(claim.Events) == 0:
+		return Claim{}, false, err
+	case len(claim.Events) < found: // a trigger has kept an event unchanged, and the others must not overtake it
+		return Claim{}, false, s.undoClaim(ctx, r.Term, &claim)
+	}
+	if err := f.check(&seen); err != nil {
+		return Claim{}, false, err
+	}
+	seen.highestClaimed = claim.Events[len(claim.Events)-1].Sequence
+	f.advance(&seen)
+	claim.LastSequence = seen.lastSequence
+	claim.IsShort = true
+	return claim, true, nil
+}
+
+// undoClaim makes the events of a claim new again, and takes their attempt back. Its errors are no refusals, because events stay claimed.
+func (s *Scanner) undoClaim(ctx context.Context, term Term, claim *Claim) error {
+	marks := make([]*Mark, len(claim.Events))
+	for i := range claim.Events {
+		e := &claim.Events[i]
+		marks[i] = &Mark{ID: e.ID, ClaimID: claim.ID, Status: event.Pending, WaitsFor: ForRelay, HoldsKey: e.HoldsKey}
+	}
+	unmarked, err := s.Mark(ctx, term, marks)
+	if err == nil && len(unmarked) > 0 {
+		err = fmt.Errorf("%d events could not be handed back: look at the triggers of the table", len(unmarked))
+	}
+	return err
+}
