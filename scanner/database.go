@@ -15,7 +15,7 @@ import (
 
 // Database is the connection pool that the Scanners of one database share. Any goroutine may call its methods.
 type Database struct {
-	pool      *pgxpool.Pool
+	pool      *pool
 	slowConns *semaphore.Weighted // counts the connections that scans use
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
@@ -23,7 +23,7 @@ type Database struct {
 }
 
 // MinConns is the default and minimum size of the connection pool. The loop of an outbox uses one connection at a time. Scans, pruning,
-// heartbeats and the listener's checks need others now and then. If all are in use, statements wait in the order of their arrival.
+// heartbeats and the listener's checks need others now and then. If all are in use, statements wait for one.
 const MinConns = 8
 
 // cachedStatements is the number of prepared statements that a connection keeps. An active outbox needs about five.
@@ -54,7 +54,7 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, behindPooler 
 	poolConfig.AfterConnect = d.inspectServer
 	// If inspectServer has closed the connection, the pool opens another one.
 	poolConfig.PrepareConn = func(_ context.Context, conn *pgx.Conn) (bool, error) { return !conn.IsClosed(), nil }
-	if d.pool, err = pgxpool.NewWithConfig(ctx, poolConfig); err != nil {
+	if d.pool, err = newPool(ctx, poolConfig); err != nil {
 		return nil, fmt.Errorf("preparing connections to PostgreSQL: %w", err)
 	}
 	return d, nil
@@ -69,7 +69,7 @@ func poolSize(config *pgxpool.Config, cpus int) int32 {
 }
 
 // Close closes the connection pool. No statement may be running.
-func (d *Database) Close() { ClosePool(d.pool) }
+func (d *Database) Close() { d.pool.close() }
 
 // closeTimeout is the time that ClosePool waits for the server to close its side of the connections.
 const closeTimeout = time.Second
@@ -92,15 +92,46 @@ func ClosePool(pool *pgxpool.Pool) {
 //
 // If the connection is lost or gives no answer for long, Use replaces all connections, because each would make another statement fail.
 func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
-	conn, err := d.pool.Acquire(ctx)
+	return d.useHome(ctx, nil, func(conn *pgx.Conn, _ bool) error { return use(conn) })
+}
+
+// homeOf returns the home of the outbox in a schema (see [pool]), or nil. Behind a pooler there is none, because nothing is prepared.
+func (d *Database) homeOf(schema string) *slot {
+	if d.behindPooler.Load() {
+		return nil
+	}
+	return d.pool.home(schema)
+}
+
+// useHome is like Use, but prefers the connection of home, which may be nil. isAway tells use that it has got another one instead.
+func (d *Database) useHome(ctx context.Context, home *slot, use func(conn *pgx.Conn, isAway bool) error) error {
+	slot, conn, err := d.acquire(ctx, home)
+	if home != nil && isTooManyConnections(err) { // the spare slots are probably connected
+		slot, conn, err = d.acquire(ctx, nil)
+	}
 	if err != nil {
 		return err
 	}
+	defer d.pool.release(slot)
 	defer conn.Release()
 	began := time.Now()
-	err = use(conn.Conn())
+	err = use(conn.Conn(), home != nil && slot != home)
 	if conn.Conn().IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout/2) {
-		d.pool.Reset()
+		d.pool.reset()
 	}
 	return err
+}
+
+// acquire takes a slot and its connection, and connects if necessary. Unless it returns an error, the caller has to release both.
+func (d *Database) acquire(ctx context.Context, home *slot) (*slot, *pgxpool.Conn, error) {
+	slot, err := d.pool.take(ctx, home)
+	if err != nil {
+		return nil, nil, err
+	}
+	conn, err := slot.conn.Acquire(ctx)
+	if err != nil {
+		d.pool.release(slot)
+		return nil, nil, err
+	}
+	return slot, conn, nil
 }

@@ -62,11 +62,14 @@ func (s *Scanner) queryTimed(ctx context.Context, text string, args namedArgs, r
 	if err != nil {
 		return 0, err
 	}
-	err = s.db.Use(ctx, func(conn *pgx.Conn) error {
+	err = s.db.useHome(ctx, s.db.homeOf(s.opts.Schema), func(conn *pgx.Conn, isAway bool) error {
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
 		if s.db.behindPooler.Load() {
 			return s.queryBehindPooler(ctx, conn, text, values, read)
+		}
+		if isAway { // PostgreSQL does not keep the plan in this mode
+			values = slices.Insert(values, 0, any(pgx.QueryExecModeDescribeExec))
 		}
 		rows, err := conn.Query(ctx, text, values...)
 		if err != nil {
@@ -75,7 +78,7 @@ func (s *Scanner) queryTimed(ctx context.Context, text string, args namedArgs, r
 		return readAndClose(rows, read)
 	})
 	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
-		s.db.pool.Reset()
+		s.db.pool.reset()
 		return took, fmt.Errorf("the database is read-only, or a standby: %w", err)
 	}
 	return took, err

@@ -14,13 +14,14 @@ func TestWaitForALockIsNotPartOfTheDurationOfAScan(t *testing.T) {
 	table := newTable(t)
 	o := table.own()
 	locker := table.connect("begin", "lock outbox.events")
-	attempts := o.db.pool.Stat().AcquireCount()
+	conn := o.db.pool.slots[0].conn // statements that come one after another all take the first slot
+	attempts := conn.Stat().AcquireCount()
 	scanned := make(chan error)
 	go func() {
 		_, err := o.Scan(t.Context(), &o.request.CommonArgs)
 		scanned <- err
 	}()
-	stacktest.Eventually(t, "the scan has met the lock twice", func() bool { return o.db.pool.Stat().AcquireCount() > attempts+2 })
+	stacktest.Eventually(t, "the scan has met the lock twice", func() bool { return conn.Stat().AcquireCount() > attempts+2 })
 	if d := o.ScanDuration(); d > 0 {
 		t.Errorf("the scan has run for %s while the table was locked", d)
 	}

@@ -1,0 +1,174 @@
+package scanner
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	// fewOutboxes is the number of outboxes up to which none has a home. Even on all connections their plans take little memory.
+	fewOutboxes = 16
+	// spareSlots is the number of slots that are no outbox's home. They serve the statements that can't use a home, even if all homes are busy.
+	spareSlots = 2
+	// maxHomeWait is how long one statement may keep others waiting for their home. Planning a claim elsewhere takes a good part of that.
+	maxHomeWait = 20 * time.Millisecond
+)
+
+// pool decides which connection a statement gets. Any goroutine may call its methods.
+//
+// PostgreSQL keeps plans for each connection. Those of one outbox take about a megabyte, and ten times as long to make as to run. In an
+// ordinary pool, each connection would soon have the plans of each outbox. So if there are many outboxes, each has a home: the only
+// connection on which its statements are prepared.
+//
+// A statement waits for its home, but not behind a slow one. Then it takes any free connection, and is planned there for this one time.
+// A connection that becomes free goes first to the statements whose home it is. Otherwise, under full load, most statements would run away
+// from home, and planning them would add to the load.
+type pool struct {
+	slots []*slot // the spare ones come first
+
+	mu      sync.Mutex
+	homes   map[string]*slot // by schema
+	waiters []*waiter        // in the order of their arrival
+}
+
+// slot is the place of one connection.
+type slot struct {
+	conn    *pgxpool.Pool // has at most one connection, which it opens when needed, and closes if it is broken or idle for long
+	takenAt time.Time     // zero while the slot is free; pool.mu guards it
+}
+
+// waiter is a statement that waits for a slot.
+type waiter struct {
+	home       *slot // nil if it has none
+	isHomeSlow bool  // whether it has waited long enough for its home, and takes any slot; pool.mu guards it
+	got        chan *slot
+}
+
+// newPool returns a pool of config.MaxConns connections, without opening any.
+func newPool(ctx context.Context, config *pgxpool.Config) (*pool, error) {
+	p := &pool{homes: map[string]*slot{}}
+	for range config.MaxConns {
+		single := config.Copy()
+		single.MaxConns = 1
+		conn, err := pgxpool.NewWithConfig(ctx, single)
+		if err != nil {
+			p.close()
+			return nil, err
+		}
+		p.slots = append(p.slots, &slot{conn: conn})
+	}
+	return p, nil
+}
+
+// home returns the home of the outbox in a schema, or nil while the pool has been asked about only a few outboxes.
+func (p *pool) home(schema string) *slot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.homes[schema] == nil {
+		candidates := p.slots[spareSlots:]
+		p.homes[schema] = candidates[len(p.homes)%len(candidates)]
+	}
+	if len(p.homes) <= fewOutboxes {
+		return nil
+	}
+	return p.homes[schema]
+}
+
+// take waits for a slot, which the caller has to release. It prefers home, which may be nil. It fails only if ctx is done.
+func (p *pool) take(ctx context.Context, home *slot) (*slot, error) {
+	w := &waiter{home: home, got: make(chan *slot, 1)}
+	var homeIsSlow <-chan time.Time
+	p.mu.Lock()
+	p.waiters = append(p.waiters, w)
+	p.assignFreeSlots()
+	if home != nil && len(w.got) == 0 {
+		homeIsSlow = time.After(maxHomeWait - time.Since(home.takenAt))
+	}
+	p.mu.Unlock()
+
+	for {
+		select {
+		case s := <-w.got:
+			return s, nil
+		case <-homeIsSlow:
+			p.mu.Lock()
+			w.isHomeSlow = true
+			p.assignFreeSlots()
+			p.mu.Unlock()
+		case <-ctx.Done():
+			p.leave(w)
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// leave ends the wait of w. If w has just got a slot, leave releases it.
+func (p *pool) leave(w *waiter) {
+	p.mu.Lock()
+	p.waiters = slices.DeleteFunc(p.waiters, func(other *waiter) bool { return other == w })
+	p.mu.Unlock()
+	if len(w.got) > 0 {
+		p.release(<-w.got)
+	}
+}
+
+// release frees a slot that take has returned, after the caller has released its connection.
+func (p *pool) release(s *slot) {
+	// If a statement has timed out, pgx may still be opening or closing the connection. That can take seconds if the server is silent. The
+	// slot stays taken meanwhile, so that the next statement gets another one.
+	if stat := s.conn.Stat(); stat.TotalConns() > stat.IdleConns() {
+		time.AfterFunc(maxHomeWait, func() { p.release(s) })
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.takenAt = time.Time{}
+	p.assignFreeSlots()
+}
+
+// assignFreeSlots gives each free slot to a waiter, if one takes it. It begins with the first slot, so that the last ones stay idle and close
+// their connections if they are not needed. The caller holds p.mu.
+func (p *pool) assignFreeSlots() {
+	for _, s := range p.slots {
+		if !s.takenAt.IsZero() {
+			continue
+		}
+		if i := p.nextWaiter(s); i >= 0 {
+			s.takenAt = time.Now()
+			p.waiters[i].got <- s
+			p.waiters = slices.Delete(p.waiters, i, i+1)
+		}
+	}
+}
+
+// nextWaiter returns the index of the waiter that gets the free slot s, or -1. The caller holds p.mu.
+func (p *pool) nextWaiter(s *slot) int {
+	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == s }); i >= 0 {
+		return i
+	}
+	// A statement without a home has no other chance. And it may be the listener's check, for which all outboxes wait.
+	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.isHomeSlow })
+}
+
+// reset replaces all connections. Those in use are closed when their statements have ended.
+func (p *pool) reset() {
+	for _, s := range p.slots {
+		s.conn.Reset()
+	}
+}
+
+// close closes all connections, within closeTimeout.
+func (p *pool) close() {
+	var closing sync.WaitGroup
+	for _, s := range p.slots {
+		closing.Go(func() { ClosePool(s.conn) })
+	}
+	closing.Wait()
+}

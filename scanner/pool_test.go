@@ -1,0 +1,173 @@
+package scanner
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+)
+
+// addOutboxes lets a pool believe that it serves more than a few outboxes.
+func addOutboxes(p *pool) {
+	for i := range fewOutboxes {
+		p.home(fmt.Sprint("tenant_", i))
+	}
+}
+
+// occupy keeps the connection of home in use until the test ends, like a slow statement.
+func occupy(t *testing.T, p *pool, home *slot) {
+	s, err := p.take(t.Context(), home)
+	check(t, err)
+	t.Cleanup(func() { p.release(s) })
+}
+
+// backendOf returns the process id of the session that executes a statement of s, and whether it keeps that statement prepared.
+func backendOf(t *testing.T, s *Scanner) (pid int, isPrepared bool) {
+	t.Helper()
+	const query = "select pg_backend_pid(), exists (select from pg_prepared_statements where statement like '%pg_backend_pid%')"
+	check(t, s.query(t.Context(), query, nil, func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&pid, &isPrepared}, func() error { return nil })
+		return err
+	}))
+	return pid, isPrepared
+}
+
+func TestOneOfManyOutboxesKeepsItsPlansOnOneConnection(t *testing.T) {
+	t.Parallel()
+	s := newTable(t).scanner(defaults())
+	addOutboxes(s.db.pool)
+	homePID, isPrepared := backendOf(t, s)
+	if !isPrepared {
+		t.Error("the statement is not prepared at home")
+	}
+
+	t.Run("beside a slow statement", func(t *testing.T) {
+		occupy(t, s.db.pool, s.db.homeOf("outbox"))
+		if pid, isPrepared := backendOf(t, s); pid == homePID || isPrepared {
+			t.Errorf("session %d, home %d, prepared %t; want another session that keeps no plan", pid, homePID, isPrepared)
+		}
+		_, err := s.ReadOwner(t.Context())
+		check(t, err)
+	})
+
+	if pid, _ := backendOf(t, s); pid != homePID {
+		t.Errorf("session %d, want its home %d again", pid, homePID)
+	}
+}
+
+func TestOutboxWhoseHomeCannotConnectUsesAnotherConnection(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	role := one[string](table, "select quote_ident(current_database() || '_limited')")
+	table.exec("create role " + role + " login password 'secret' connection limit 1")
+	t.Cleanup(func() { _, _ = table.pool.Exec(context.Background(), "drop role "+role) })
+	config := table.pool.Config()
+	config.ConnConfig.User = one[string](table, "select current_database() || '_limited'")
+	config.ConnConfig.Password = "secret"
+	db, err := OpenDatabase(t.Context(), config, false)
+	check(t, err)
+	defer db.Close()
+	s := New(db, defaults())
+
+	onlyPID, _ := backendOf(t, s)
+	addOutboxes(db.pool)
+	if pid, _ := backendOf(t, s); pid != onlyPID {
+		t.Errorf("session %d, want %d", pid, onlyPID)
+	}
+}
+
+// pgx goes on connecting after the statement has given up. The next statement must not wait for that.
+func TestConnectionThatHangsWhileOpeningIsPassedOver(t *testing.T) {
+	t.Parallel()
+	config := newTable(t).pool.Config()
+	firstCtx, giveUp := context.WithCancel(t.Context())
+	config.BeforeConnect = func(ctx context.Context, _ *pgx.ConnConfig) error {
+		if firstCtx.Err() == nil {
+			giveUp()
+			<-ctx.Done() // until the pool is closed
+		}
+		return ctx.Err()
+	}
+	db, err := OpenDatabase(t.Context(), config, false)
+	check(t, err)
+	defer db.Close()
+	doNothing := func(*pgx.Conn) error { return nil }
+	if db.Use(firstCtx, doNothing) == nil {
+		t.Fatal("the first statement has got a connection")
+	}
+	used := make(chan error, 1)
+	go func() { used <- db.Use(t.Context(), doNothing) }()
+	check(t, stacktest.Await(t, used, "the second statement"))
+}
+
+// withFakeClock calls test with a pool that never connects.
+func withFakeClock(t *testing.T, test func(t *testing.T, p *pool)) {
+	synctest.Test(t, func(t *testing.T) {
+		config, err := pgxpool.ParseConfig(fmt.Sprint("postgres://db/?pool_max_conns=", MinConns))
+		check(t, err)
+		p, err := newPool(t.Context(), config)
+		check(t, err)
+		t.Cleanup(p.close)
+		test(t, p)
+	})
+}
+
+func TestOnlyTheStartOfASlowStatementDelaysItsNeighbors(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, p *pool) {
+		if p.home("outbox") != nil {
+			t.Error("a single outbox has a home, so its claims may wait for its scans")
+		}
+		addOutboxes(p)
+		home := p.home("outbox")
+		occupy(t, p, home)
+		for _, want := range []time.Duration{maxHomeWait, 0} {
+			began := time.Now()
+			occupy(t, p, home)
+			if waited := time.Since(began); waited != want {
+				t.Errorf("waited for %s, want %s", waited, want)
+			}
+		}
+	})
+}
+
+func TestWhoGetsAConnectionThatBecomesFree(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, p *pool) {
+		for range MinConns - 1 {
+			occupy(t, p, nil)
+		}
+		last, err := p.take(t.Context(), nil)
+		check(t, err)
+
+		var served []string
+		var statements sync.WaitGroup
+		arrive := func(name string, home *slot, timeout time.Duration) {
+			statements.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				if s, err := p.take(ctx, home); err == nil {
+					served = append(served, name)
+					p.release(s)
+				}
+			})
+			time.Sleep(time.Second)
+		}
+		arrive("given up", last, time.Second)
+		arrive("first guest", p.slots[spareSlots], time.Hour)
+		arrive("second guest", p.slots[spareSlots], time.Hour)
+		arrive("without a home", nil, time.Hour)
+		arrive("at home", last, time.Hour)
+		p.release(last)
+		statements.Wait()
+		if want := []string{"at home", "without a home", "first guest", "second guest"}; !slices.Equal(served, want) {
+			t.Errorf("served %q, want %q", served, want)
+		}
+	})
+}
