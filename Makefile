@@ -60,7 +60,7 @@ chaos: ## hurt relays and servers at random, ten minutes long, then reconcile; C
 	go -C lab build -o ../bin/chaos ./chaos
 	scripts/servers -- bin/chaos $(CHAOS)
 
-bench: build ## measure latency, drain and more against floors of the same run; BENCH="-run latency" sets its flags
+bench: build ## measure latency, drain and more against floors of the same run; BENCH="-run calm" sets its flags
 	scripts/servers -- go -C lab run ./bench -relay ../outbox-relay $(BENCH)
 
 bench-compare: build ## measure this revision beside another, in the same run; REV=v1.0.0 names it

@@ -106,13 +106,15 @@ func (a application) connect(ctx context.Context, url string) (*pgx.Conn, error)
 }
 
 func (a application) commit(ctx context.Context, conn *pgx.Conn, number int) error {
-	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		if a.system != nil {
-			return a.system.insert(ctx, tx, payload(number))
-		}
-		_, err := tx.Exec(ctx, a.inserts[rand.N(len(a.inserts))], payload(number))
-		return err
-	})
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return a.insert(ctx, tx, number) })
+}
+
+func (a application) insert(ctx context.Context, tx pgx.Tx, number int) error {
+	if a.system != nil {
+		return a.system.insert(ctx, tx, payload(number))
+	}
+	_, err := tx.Exec(ctx, a.inserts[rand.N(len(a.inserts))], payload(number))
+	return err
 }
 
 // durations returns the duration of each transaction in milliseconds.

@@ -21,7 +21,6 @@ import (
 
 const (
 	standbyRoundTrip = 3 * time.Millisecond
-	commitsWarmUp    = 10 * time.Second
 	maxCommits       = 2_000_000 // of one measurement
 	commitRate       = 400       // transactions a second
 )
@@ -31,12 +30,13 @@ type layout struct {
 	part, name         string
 	databases, schemas int
 	p50, p99, commits  goal
+	build              outbox
 }
 
 var layouts = []layout{
-	{"one", "one outbox", 1, 1, atMost(1.3), atMost(3), atLeast(0.8)},
-	{"schemas", "100 outboxes", 1, 100, atMost(1.6), atMost(3), atLeast(0.8)},
-	{"databases", "20 databases", 20, 1, noGoal, noGoal, noGoal},
+	{part: "one", name: "one outbox", databases: 1, schemas: 1, p50: atMost(1.3), p99: atMost(3), commits: atLeast(0.8)},
+	{part: "schemas", name: "100 outboxes", databases: 1, schemas: 100, p50: atMost(1.6), p99: atMost(3), commits: atLeast(0.8)},
+	{part: "databases", name: "20 databases", databases: 20, schemas: 1},
 }
 
 var commitsParts = []string{"one", "schemas", "databases", "immediate", "alternatives"}
@@ -76,7 +76,7 @@ type installation struct {
 // withInstallation creates the outboxes of a layout in a new sandbox, and calls measure.
 func (b *bench) withInstallation(ctx context.Context, l layout, measure func(*installation) error) error {
 	return b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		in := &installation{sandbox: sb, databaseURLs: []string{sb.databaseURL}, schemas: []string{"outbox"}}
+		in := &installation{sandbox: sb, relay: l.build, databaseURLs: []string{sb.databaseURL}, schemas: []string{"outbox"}}
 		err := in.relay.prepare(ctx, sb)
 		if err == nil && l.databases > 1 {
 			err = in.addDatabases(ctx, l.databases-1)
@@ -152,7 +152,7 @@ func (in *installation) runBesideRelay(ctx context.Context, conns, rate int, len
 	address := fmt.Sprint("127.0.0.1:", port)
 	relay.flags = slices.Concat(relay.flags, flags, []string{"--http-addr=" + address})
 	err = in.sandbox.runFlow(ctx, relay, maxCommits, func(f *flow) error {
-		if done, lags, err = f.runApplication(ctx, app, rate, b.scaledDuration(commitsWarmUp), b.scaledDuration(length)); err != nil {
+		if done, lags, err = f.runApplication(ctx, app, rate, b.length()/3, length); err != nil {
 			return err
 		}
 		time.Sleep(2 * time.Second) // the relay counts missed notifications after a second
@@ -184,12 +184,14 @@ func (f *flow) runApplication(ctx context.Context, app application, rate int, wa
 
 // reportCommits measures transactions at commitRate and at full speed.
 func (in *installation) reportCommits(ctx context.Context, l layout) error {
-	const rateConns, atRate, fullSpeed = 40, 70 * time.Second, 15 * time.Second
+	const rateConns = 40
 	b := in.sandbox.bench
+	atRate := 2 * b.length()
+	fullSpeed := b.length() / 2
 	if err := errors.Join(in.exec(ctx, plainTable), in.sandbox.checkpoint(ctx)); err != nil {
 		return err
 	}
-	plain, err := in.application(insertPlain, rateConns).run(ctx, commitRate, b.scaledDuration(commitsWarmUp), b.scaledDuration(atRate))
+	plain, err := in.application(insertPlain, rateConns).run(ctx, commitRate, b.length()/3, atRate)
 	if err != nil {
 		return err
 	}
@@ -211,7 +213,7 @@ func (in *installation) reportCommits(ctx context.Context, l layout) error {
 	b.report.add(l.name+", events that only a scan found", "", float64(in.missed), 0, atMost(0))
 
 	polling, _, err := in.runBesideRelay(ctx, 16, 0, fullSpeed, "--wake=none", "--scan-interval=10ms")
-	seconds := b.scaledDuration(fullSpeed).Seconds()
+	seconds := fullSpeed.Seconds()
 	b.report.add(l.name+", writers at full speed, against no trigger and polling", "commits/s",
 		float64(len(notifying))/seconds, float64(len(polling))/seconds, l.commits)
 	return err
@@ -245,7 +247,7 @@ func (in *installation) reportBesideAnEarlyNotifier(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	})
-	_, lags, err := in.runBesideRelay(ctx, 16, 20, 70*time.Second)
+	_, lags, err := in.runBesideRelay(ctx, 16, 20, sb.bench.scaledDuration(70*time.Second))
 	sb.bench.report.add("beside open transactions after SET CONSTRAINTS ALL IMMEDIATE, 20 events/s, longest delay", "ms",
 		kit.Percentile(lags, 100), 0, atMost(1200))
 	return errors.Join(err, open.stop())
@@ -255,7 +257,8 @@ func (in *installation) reportBesideAnEarlyNotifier(ctx context.Context) error {
 // low that all systems can keep up with it.
 func (b *bench) reportAlternatives(ctx context.Context) error {
 	const conns, rate = 16, 100
-	warmUp, length := b.scaledDuration(2*time.Second), b.scaledDuration(12*time.Second)
+	length := b.length() / 2
+	warmUp := length / 5
 	var plain, plainFull []transaction
 	err := b.withInstallation(ctx, layouts[0], func(in *installation) (err error) {
 		if err = in.exec(ctx, plainTable); err == nil {

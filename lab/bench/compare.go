@@ -3,16 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
-	"time"
-
-	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
-
-// figure is a measured value.
-type figure struct {
-	name, unit string
-	value      float64
-}
 
 // measureBuild measures one build in a new database, which this build migrates. The order of the figures is the same for each build.
 type measureBuild func(ctx context.Context, b *bench, build outbox) ([]figure, error)
@@ -22,14 +13,15 @@ var comparisons = []struct {
 	name    string
 	measure measureBuild
 }{
-	{"latency-low", compareLatency("latency at 200/s", 200, 0)},
-	{"latency-high", compareLatency("latency at 2000/s", 2000, 0)},
-	{"latency-keys", compareLatency("latency at 200/s with 1,000 ordering keys", 200, 1000)},
 	{"drain-classic", compareDrain("drain, classic queue", classic, 50_000, 0)},
 	{"drain-quorum", compareDrain("drain, quorum queue", quorum, 50_000, 0)},
 	{"drain-keys", compareDrain("drain with 10,000 ordering keys", classic, 50_000, 10_000)},
 	{"drain-one-key", compareDrain("drain of a single ordering key", classic, 10_000, 1)},
 	{"writers", compareWriters},
+	{"highest-rate", compareHighestRate},
+	{"scheduled-alone", compareScheduled("scheduled events alone", stream{})},
+	{"scheduled-live", compareScheduled("scheduled events beside live events", liveEvents)},
+	{"pause", comparePause},
 }
 
 func compareParts() (names []string) {
@@ -39,33 +31,39 @@ func compareParts() (names []string) {
 	return names
 }
 
-// compare compares two builds of outbox-relay, -relay and -against. Each part measures one build right after the other. Their order changes
-// with each round, so that neither has an advantage.
-func compare(ctx context.Context, b *bench) (err error) {
-	builds, first := [2]outbox{{}, {program: b.against}}, b.round%2
+// compare measures the selected comparisons.
+func compare(ctx context.Context, b *bench) error {
 	for _, c := range comparisons {
-		if !b.parts.MatchString(c.name) {
-			continue
-		}
-		var figures [2][]figure
-		for _, i := range []int{first, 1 - first} {
-			if figures[i], err = c.measure(ctx, b, builds[i]); err != nil {
-				return fmt.Errorf("%s, %s: %w", c.name, builds[i].name(), err)
+		if b.parts.MatchString(c.name) {
+			if err := b.compareBuilds(ctx, c.measure); err != nil {
+				return fmt.Errorf("%s: %w", c.name, err)
 			}
-		}
-		for i, f := range figures[0] {
-			b.report.add(f.name, f.unit, f.value, figures[1][i].value, noGoal)
 		}
 	}
 	return nil
 }
 
-func compareLatency(name string, rate, keys int) measureBuild {
-	return func(ctx context.Context, b *bench, build outbox) ([]figure, error) {
-		build.keys = keys
-		lags, err := b.measureLatency(ctx, build, workload{writers: 4, rate: rate, length: b.scaledDuration(15 * time.Second)})
-		return []figure{{name + ", p50", "ms", kit.Percentile(lags, 50)}, {name + ", p99", "ms", kit.Percentile(lags, 99)}}, err
+// builds returns the build of -relay, and that of -against if there is one.
+func (b *bench) builds() []outbox {
+	if b.against == "" {
+		return []outbox{{}}
 	}
+	return []outbox{{}, {program: b.against, label: "the other build"}}
+}
+
+// compareBuilds measures one build right after the other, and adds the figures to the report. Their order changes with each round, so that
+// neither has an advantage.
+func (b *bench) compareBuilds(ctx context.Context, measure measureBuild) (err error) {
+	builds := b.builds()
+	var figures [2][]figure
+	for turn := range builds {
+		i := (turn + b.round) % len(builds)
+		if figures[i], err = measure(ctx, b, builds[i]); err != nil {
+			return fmt.Errorf("%s: %w", builds[i].name(), err)
+		}
+	}
+	b.report.addFigures(figures[0], figures[1])
+	return nil
 }
 
 func compareDrain(name, queue string, events, keys int) measureBuild {
@@ -74,9 +72,9 @@ func compareDrain(name, queue string, events, keys int) measureBuild {
 		build.keys = keys
 		d, err := b.measureDrain(ctx, build, queue, n)
 		return []figure{
-			{name, "/s", d.rate},
-			{name + ", CPU of the relay", "µs an event", perEvent(d.cpu, n)},
-			{name + ", CPU of PostgreSQL", "µs an event", perEvent(d.servers.postgres, n)},
+			{name, "/s", d.rate, noGoal},
+			{name + ", CPU of the relay", "µs an event", perEvent(d.cpu, n), noGoal},
+			{name + ", CPU of PostgreSQL", "µs an event", perEvent(d.servers.postgres, n), noGoal},
 		}, err
 	}
 }

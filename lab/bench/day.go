@@ -24,19 +24,21 @@ var liveEvents = stream{rate: 100, writers: 4}
 
 // mishap is a part of the scenario day.
 type mishap struct {
-	name   string
-	report func(ctx context.Context, b *bench, undisturbed dayResult) error
+	name    string
+	report  func(ctx context.Context, b *bench, undisturbed dayResult) error
+	compare func(ctx context.Context, b *bench) error // replaces report with -against
 }
 
 func mishaps() (all []mishap) {
 	for _, d := range disturbances {
-		all = append(all, mishap{d.name, d.report})
+		all = append(all, mishap{d.name, d.report, compareMishap(d.system, d.figures)})
 	}
 	for _, c := range crowds {
-		all = append(all, mishap{c.name, c.report})
+		all = append(all, mishap{c.name, c.report, compareMishap(c.system, c.figures)})
 	}
 	for _, f := range failures {
-		all = append(all, mishap{f.name, f.report})
+		report := func(ctx context.Context, b *bench, _ dayResult) error { return f.report(ctx, b) }
+		all = append(all, mishap{f.name, report, f.report})
 	}
 	return all
 }
@@ -50,6 +52,9 @@ func dayParts() (names []string) {
 
 // day measures the latency of live events, alone and beside each mishap.
 func day(ctx context.Context, b *bench) error {
+	if b.against != "" {
+		return compareDays(ctx, b)
+	}
 	alone, err := b.measureDay(ctx, disturbance{name: "undisturbed"}, b.scaledDuration(baselineDuration))
 	if err != nil {
 		return err
@@ -65,9 +70,14 @@ func day(ctx context.Context, b *bench) error {
 	return nil
 }
 
+// length returns how long the disturbance lasts.
+func (d disturbance) length(b *bench) time.Duration {
+	return b.scaledDuration(max(b.duration, d.minDuration))
+}
+
 // report measures a disturbance and its control, which has the same load without the mishap, and adds both to the report.
 func (d disturbance) report(ctx context.Context, b *bench, alone dayResult) (err error) {
-	hasLoad, length := d.load.rate > 0, b.scaledDuration(b.duration)
+	hasLoad, length := d.load.rate > 0, d.length(b)
 	var control dayResult
 	if hasLoad {
 		control, err = b.measureDay(ctx, disturbance{name: d.name + ", control", load: d.load, system: d.system}, b.scaledDuration(baselineDuration))

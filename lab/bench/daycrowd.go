@@ -28,6 +28,11 @@ type crowdResult struct {
 	behind         int          // events of the crowd that had not arrived at the end
 }
 
+// events returns the size of the crowd, which is smaller if -duration is shorter than its default.
+func (c crowd) events(b *bench) int {
+	return b.scaled(int(time.Duration(c.size) * min(b.duration, defaultDuration) / defaultDuration))
+}
+
 // report measures live events beside a crowd, and adds the results to the report.
 func (c crowd) report(ctx context.Context, b *bench, undisturbed dayResult) error {
 	r, err := b.measureCrowd(ctx, c, liveEvents)
@@ -70,7 +75,7 @@ func (c crowd) report(ctx context.Context, b *bench, undisturbed dayResult) erro
 
 // measureCrowd measures a crowd and the live events beside it, in a new sandbox.
 func (b *bench) measureCrowd(ctx context.Context, c crowd, live stream) (r crowdResult, err error) {
-	n := b.scaled(c.size)
+	n := c.events(b)
 	prepare := func(sb *sandbox, ctx context.Context) error {
 		if c.prepare == nil {
 			return nil

@@ -13,7 +13,7 @@ const distantRoundTrip = 10 * time.Millisecond
 // distant is an outbox-relay that is far from both servers. Writers and consumers are near them.
 type distant struct{ outbox }
 
-func (distant) start(_ context.Context, sb *sandbox) (_ running, err error) {
+func (d distant) start(_ context.Context, sb *sandbox) (_ running, err error) {
 	proxied := *sb
 	var stopDatabase, stopBroker func()
 	if proxied.databaseURL, stopDatabase, err = stack.StartDelayingProxy(sb.databaseURL, distantRoundTrip); err != nil {
@@ -22,7 +22,8 @@ func (distant) start(_ context.Context, sb *sandbox) (_ running, err error) {
 	if proxied.amqpURL, stopBroker, err = stack.StartDelayingProxy(sb.amqpURL, distantRoundTrip); err != nil {
 		return nil, err
 	}
-	relay, err := outbox{kill: true}.run(&proxied)
+	d.kill = true
+	relay, err := d.run(&proxied)
 	return stopFunc(func() error {
 		defer stopDatabase()
 		defer stopBroker()

@@ -17,7 +17,8 @@ type disturbance struct {
 	name string
 	load stream // the disturbance's own events, which go to another queue than live events
 
-	system system // nil means outbox-relay
+	system      system        // nil means outbox-relay
+	minDuration time.Duration // applies if -duration is shorter
 
 	// prepare fills the table before the relay starts.
 	prepare func(sb *sandbox, ctx context.Context) error
@@ -54,7 +55,7 @@ var disturbances = []disturbance{
 		undisturbed: unaffected,
 	},
 	{
-		name: "transactions", run: (*sandbox).overlapTransactions, load: stream{rate: 3000, writers: 32},
+		name: "transactions", run: (*sandbox).overlapTransactions, load: stream{rate: 3000, writers: 32}, minDuration: 25 * time.Second,
 		control: latencyGoals{p99: atMost(3)},
 	},
 	{name: "mistyped-exchange", run: writeToExchange(5, "'typo'"), undisturbed: unaffected},

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/outbox-relay/outbox-relay/internal/stack"
@@ -48,30 +45,32 @@ const (
 
 // replicated is a system that runs in processes of its own.
 type replicated struct {
-	system  system
-	process outbox
+	system system
+	run    func(*sandbox) (*relayProcess, error) // starts a process
 	// write inserts the events, and returns the time of each insert.
 	write func(ctx context.Context, sb *sandbox) ([]time.Duration, error)
 	goal  goal
 }
 
-// report measures the longest delay if one of two processes fails, for outbox-relay and for River.
-func (f failure) report(ctx context.Context, b *bench, _ dayResult) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
+// report measures the longest delay if one of two processes fails, for each build of outbox-relay and for River.
+func (f failure) report(ctx context.Context, b *bench) error {
+	var all []replicated
+	for _, build := range b.builds() {
+		build.kill = true
+		all = append(all, replicated{
+			system: build, run: build.run, goal: atMost(3),
+			write: func(ctx context.Context, sb *sandbox) ([]time.Duration, error) {
+				return sb.writeStream(ctx, failoverEvents, liveType, failoverLength)
+			},
+		})
 	}
-	for _, r := range []replicated{{
-		system: outbox{}, process: outbox{kill: true}, goal: atMost(3),
-		write: func(ctx context.Context, sb *sandbox) ([]time.Duration, error) {
-			return sb.writeStream(ctx, failoverEvents, liveType, failoverLength)
-		},
-	}, {
-		system: riverJobs{}, process: outbox{program: self, kill: true},
+	all = append(all, replicated{
+		system: riverJobs{}, run: peerProcess{riverJobs{}}.run,
 		write: func(ctx context.Context, sb *sandbox) ([]time.Duration, error) {
 			return sb.write(ctx, workload{writers: failoverEvents.writers, rate: failoverEvents.rate, length: failoverLength}, riverJobs{}.insert)
 		},
-	}} {
+	})
+	for _, r := range all {
 		if err := b.withSandbox(ctx, classic, func(sb *sandbox) error { return r.measure(ctx, sb, f) }); err != nil {
 			return fmt.Errorf("%s: %w", r.system.name(), err)
 		}
@@ -97,7 +96,7 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 	defer proxy.Close()
 	proxied := *sb
 	proxied.amqpURL = proxy.URL
-	victim, err := r.process.run(&proxied)
+	victim, err := r.run(&proxied)
 	if err != nil {
 		return err
 	}
@@ -106,7 +105,7 @@ func (r replicated) measure(ctx context.Context, sb *sandbox, f failure) (err er
 	if err := errors.Join(r.system.fill(ctx, sb, n, 1), c.await(ctx, 1)); err != nil {
 		return err
 	}
-	survivor, err := r.process.run(sb)
+	survivor, err := r.run(sb)
 	if err != nil {
 		return err
 	}
@@ -154,21 +153,4 @@ func (sb *sandbox) awaitUnsent(ctx context.Context, victim *relayProcess, proxy 
 		return fmt.Errorf("waiting for an event in flight: %w", err)
 	}
 	return nil
-}
-
-// runRiver is `bench run`: a River client in a process of its own, which runs until it is killed. args are those of `outbox-relay run`.
-func runRiver(args []string) (err error) {
-	flags := map[string]string{}
-	for _, arg := range args {
-		name, value, _ := strings.Cut(arg, "=")
-		flags[name] = value
-	}
-	sb := &sandbox{name: flags["--exchange"], databaseURL: flags["--database-url"]}
-	if sb.broker, err = amqp.Dial(flags["--amqp-url"]); err != nil {
-		return err
-	}
-	if _, err := (riverJobs{}).start(context.Background(), sb); err != nil {
-		return err
-	}
-	select {}
 }

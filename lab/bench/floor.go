@@ -14,90 +14,62 @@ import (
 	"github.com/outbox-relay/outbox-relay/lab/kit"
 )
 
-// measureLatencyFloor returns the median latency of only a NOTIFY, plus that of only a publish, in milliseconds. It takes a third of the
-// workload's length.
-func (b *bench) measureLatencyFloor(ctx context.Context, w workload) (floor float64, err error) {
-	w.length /= 3
-	err = b.withSandbox(ctx, classic, func(sb *sandbox) error {
-		notify, err := sb.measureNotify(ctx, w)
-		if err != nil {
-			return err
-		}
-		publish, err := sb.measurePublish(ctx, w)
-		floor = kit.Percentile(notify, 50) + kit.Percentile(publish, 50)
-		b.log("floor at %d/s: NOTIFY %s, publish %s", w.rate, formatPercentiles(notify), formatPercentiles(publish))
-		return err
-	})
-	return floor, err
+// notifyFloor is the floor of latency. Its notification carries the message, which a listener publishes at once. Nothing is claimed or
+// marked, and nobody waits for a confirm, so it is no outbox.
+type notifyFloor struct{}
+
+const listenToFloor = "listen floor"
+
+func (notifyFloor) name() string { return "the floor" }
+
+func (notifyFloor) prepare(ctx context.Context, sb *sandbox) error {
+	return sb.exec(ctx, "create table plain (id bigint generated always as identity primary key, payload json)")
 }
 
-// measureNotify returns the times in milliseconds from the COMMIT of a transaction that inserts a row and notifies, until a listener
-// receives the notification.
-func (sb *sandbox) measureNotify(ctx context.Context, w workload) ([]float64, error) {
-	if _, err := sb.db.Exec(ctx, "create table plain (id bigint generated always as identity primary key, payload json)"); err != nil {
-		return nil, err
+func (notifyFloor) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
+	_, err := tx.Exec(ctx, "with event as (insert into plain (payload) values ($1::text::json)) select pg_notify('floor', $1)", string(payload))
+	return err
+}
+
+// fill first waits for the listener, because earlier events would be lost.
+func (f notifyFloor) fill(ctx context.Context, sb *sandbox, from, n int) error {
+	isListening := func() (found bool) {
+		err := sb.db.QueryRow(ctx, `select exists (select from pg_stat_activity
+			where datname = current_database() and state = 'idle' and query = $1)`, listenToFloor).Scan(&found)
+		return err == nil && found
 	}
-	listener, err := pgx.Connect(ctx, sb.databaseURL)
+	if !kit.WaitFor(ctx, time.Minute, isListening) {
+		return errors.New("the listener has not connected")
+	}
+	return pgx.BeginFunc(ctx, sb.db, func(tx pgx.Tx) (err error) {
+		for i := from; i < from+n && err == nil; i++ {
+			err = f.insert(ctx, tx, payload(i))
+		}
+		return err
+	})
+}
+
+func (notifyFloor) start(ctx context.Context, sb *sandbox) (running, error) {
+	ch, err := sb.confirmChannel()
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = listener.Close(context.WithoutCancel(ctx)) }()
-	if _, err := listener.Exec(ctx, "listen floor"); err != nil {
-		return nil, err
-	}
-	heard := make([]time.Duration, w.events())
-	listening, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var g errgroup.Group
-	g.Go(func() error {
-		for range heard {
-			n, err := listener.WaitForNotification(listening)
-			if err != nil {
+	return startBackground(ctx, func(ctx context.Context) error {
+		return kit.WithConn(ctx, sb.databaseURL, func(listener *pgx.Conn) error {
+			if _, err := listener.Exec(ctx, listenToFloor); err != nil {
 				return err
 			}
-			number, _ := parseNumber([]byte(n.Payload))
-			heard[number] = now()
-		}
-		return nil
-	})
-	committing, err := sb.write(ctx, w, func(ctx context.Context, tx pgx.Tx, payload []byte) error {
-		n, _ := parseNumber(payload)
-		_, err := tx.Exec(ctx, "with event as (insert into plain (payload) values ($1)) select pg_notify('floor', $2)",
-			payload, fmt.Sprintf(`"n":%d`, n))
-		return err
-	})
-	if err != nil {
-		cancel()
-	}
-	if err := errors.Join(err, g.Wait()); err != nil {
-		return nil, err
-	}
-	return lagsOf(committing, heard), nil
-}
-
-// measurePublish returns the times in milliseconds from publishing a message, on a channel with confirms, until it arrives at the consumer.
-func (sb *sandbox) measurePublish(ctx context.Context, w workload) ([]float64, error) {
-	consumer, err := sb.consume(sb.name, w.events())
-	if err != nil {
-		return nil, err
-	}
-	defer consumer.stop()
-	sending := make([]time.Duration, w.events())
-	period := time.Second / time.Duration(w.rate)
-	start := now()
-	for n := range sending {
-		time.Sleep(start + period*time.Duration(n) - now())
-		body := payload(n)
-		sending[n] = now()
-		if _, err := sb.ch.PublishWithDeferredConfirm(sb.name, "order.created", true, false, message(n, body)); err != nil {
-			return nil, err
-		}
-	}
-	if err := consumer.await(ctx, w.events()); err != nil {
-		return nil, err
-	}
-	consumer.stop()
-	return lagsOf(sending, consumer.at), nil
+			for n := 0; ; n++ {
+				notification, err := listener.WaitForNotification(ctx)
+				if err != nil {
+					return err
+				}
+				if _, err := ch.PublishWithDeferredConfirm(sb.name, liveType, true, false, message(n, []byte(notification.Payload))); err != nil {
+					return err
+				}
+			}
+		})
+	}), nil
 }
 
 // message returns a message with the same properties and headers as those of outbox-relay.

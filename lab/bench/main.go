@@ -32,7 +32,7 @@ type scenario struct {
 
 // scenarios are the measurements, in the order in which they run.
 var scenarios = []scenario{
-	{"latency", latency},
+	{"calm", calm},
 	{"drain", drain},
 	{"idle", idle},
 	{"commits", commits},
@@ -45,22 +45,58 @@ var scenarios = []scenario{
 }
 
 // scenarioParts has the names of the parts that -run can select, by scenario.
-var scenarioParts = map[string][]string{"commits": commitsParts, "day": dayParts(), "compare": compareParts()}
+var scenarioParts = map[string][]string{
+	"calm": calmParts(), "commits": commitsParts, "day": dayParts(), "tenants": tenantsParts, "compare": compareParts(),
+}
+
+const defaultDuration = 30 * time.Second
+
+// selection is the value of a flag -run.
+type selection struct{ scenarios, parts *regexp.Regexp }
+
+func parseSelection(text string) (s selection, err error) {
+	scenarioPattern, partPattern, _ := strings.Cut(text, "/")
+	if s.scenarios, err = regexp.Compile(scenarioPattern); err == nil {
+		s.parts, err = regexp.Compile(partPattern)
+	}
+	return s, err
+}
+
+// selectedParts returns a pattern for the selected parts of the scenario, or nil if nothing of it is selected.
+func (s scenario) selectedParts(selections []selection) *regexp.Regexp {
+	var patterns []string
+	parts := scenarioParts[s.name]
+	for _, selected := range selections {
+		if selected.scenarios.MatchString(s.name) && (parts == nil || slices.ContainsFunc(parts, selected.parts.MatchString)) {
+			patterns = append(patterns, "(?:"+selected.parts.String()+")")
+		}
+	}
+	if patterns == nil {
+		return nil
+	}
+	return regexp.MustCompile(strings.Join(patterns, "|"))
+}
 
 func main() { os.Exit(run()) }
 
 func run() int {
 	if len(os.Args) > 1 && os.Args[1] == "run" {
-		fmt.Fprintln(os.Stderr, "bench:", runRiver(os.Args[2:]))
+		fmt.Fprintln(os.Stderr, "bench:", runPeer(os.Args[2:]))
 		return 1
 	}
 	var b bench
-	selected := flag.String("run", "", "regular expression that selects scenarios; a second one after a slash selects parts: day/snapshot")
+	var selections []selection
+	addSelection := func(text string) error {
+		s, err := parseSelection(text)
+		selections = append(selections, s)
+		return err
+	}
+	flag.Func("run", "regular `expression` that selects scenarios; a second one after a slash selects parts: day/snapshot; may be repeated", addSelection)
 	flag.IntVar(&b.rounds, "rounds", 3, "rounds, of which the medians are printed")
 	flag.BoolVar(&b.quick, "quick", false, "a tenth of the size: to see that it works, not for figures")
-	flag.DurationVar(&b.duration, "duration", 30*time.Second, "how long each disturbance of the scenario day lasts")
+	flag.DurationVar(&b.duration, "duration", defaultDuration, "how long a system gets traffic, or a disturbance lasts; most other lengths follow it")
 	flag.StringVar(&b.relay, "relay", "", "outbox-relay program to measure; default: built from the module beside this one")
-	flag.StringVar(&b.against, "against", "", "another outbox-relay program: only scenario compare, which sets the two side by side")
+	flag.StringVar(&b.against, "against", "", "another outbox-relay program, with which the scenarios calm, day, tenants and compare compare it")
 	flag.Usage = func() {
 		fmt.Fprintf(flag.CommandLine.Output(), "usage: bench [flags] [-- flags of outbox-relay run]\n\nscenarios: %s\n\n", names())
 		flag.PrintDefaults()
@@ -71,18 +107,14 @@ func run() int {
 		fmt.Fprintln(os.Stderr, "bench: -duration must be at least 1s")
 		return 2
 	}
-	scenarioPattern, partPattern, _ := strings.Cut(*selected, "/")
-	pattern, err := regexp.Compile(scenarioPattern)
-	if err == nil {
-		b.parts, err = regexp.Compile(partPattern)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench: -run:", err)
-		return 2
+	if selections == nil && b.against != "" {
+		_ = addSelection("calm|compare")
+	} else if selections == nil {
+		_ = addSelection("")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := b.run(ctx, pattern); err != nil {
+	if err := b.run(ctx, selections); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		return 1
 	}
@@ -106,7 +138,7 @@ type bench struct {
 	rounds     int
 	quick      bool
 	duration   time.Duration
-	parts      *regexp.Regexp // selects the parts of scenarios that have any
+	parts      *regexp.Regexp // selects the parts of the current scenario
 	relay      string
 	against    string
 	relayFlags []string
@@ -118,15 +150,10 @@ type bench struct {
 	names  int // how many names nextName has returned
 }
 
-func (b *bench) run(ctx context.Context, pattern *regexp.Regexp) (err error) {
-	selected := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool {
-		if parts := scenarioParts[s.name]; parts != nil && !slices.ContainsFunc(parts, b.parts.MatchString) {
-			return true
-		}
-		return !pattern.MatchString(s.name) || (s.name == "compare") != (b.against != "")
-	})
+func (b *bench) run(ctx context.Context, selections []selection) (err error) {
+	selected := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return s.selectedParts(selections) == nil })
 	if len(selected) == 0 {
-		return fmt.Errorf("-run matches no scenario that can run; there are: %s (compare needs -against, the others must not have it)", names())
+		return fmt.Errorf("-run matches no scenario; there are: %s", names())
 	}
 	if b.stack, err = stack.Start(ctx, stack.Options{Log: os.Stderr}); err != nil {
 		return err
@@ -145,6 +172,7 @@ func (b *bench) run(ctx context.Context, pattern *regexp.Regexp) (err error) {
 	b.report.begin(ctx, b)
 	for _, s := range selected {
 		began := time.Now()
+		b.parts = s.selectedParts(selections)
 		for b.round = 0; b.round < b.rounds && err == nil; b.round++ {
 			err = s.run(ctx, b)
 		}
@@ -177,6 +205,9 @@ func (b *bench) scaledDuration(d time.Duration) time.Duration {
 	}
 	return d
 }
+
+// length returns -duration, or a tenth of it with -quick.
+func (b *bench) length() time.Duration { return b.scaledDuration(b.duration) }
 
 // nextName returns a new name for a database or a file.
 func (b *bench) nextName() string {

@@ -16,12 +16,13 @@ import (
 // outbox is outbox-relay as a system under test.
 type outbox struct {
 	program string   // if empty, the program of -relay
+	label   string   // name in the report; if empty, "outbox-relay"
 	flags   []string // additional flags of `outbox-relay run`
 	keys    int      // number of ordering keys, of which each event gets one at random; 0 means none
 	kill    bool     // whether stop kills the relay, because a relay that is far behind may not end cleanly in time
 }
 
-func (o outbox) name() string { return cmp.Or(o.program, "outbox-relay") }
+func (o outbox) name() string { return cmp.Or(o.label, "outbox-relay") }
 
 func (o outbox) prepare(ctx context.Context, sb *sandbox) error { return o.migrate(ctx, sb, "outbox") }
 
@@ -36,22 +37,30 @@ func (o outbox) migrate(ctx context.Context, sb *sandbox, schema string) error {
 const insertEvent = `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload)
 	values ('order', 'order-42', 'order.created', $1)`
 
-func (o outbox) insert(ctx context.Context, tx pgx.Tx, payload []byte) (err error) {
+// orderingKey returns an SQL expression for the ordering key of an event.
+func (o outbox) orderingKey() string {
 	if o.keys == 0 {
-		_, err = tx.Exec(ctx, insertEvent, payload)
-	} else {
-		_, err = tx.Exec(ctx, `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
-			values ('order', 'order-42', 'order.created', $1, 'key ' || (random() * $2)::int)`, payload, o.keys-1)
+		return "null"
 	}
+	return fmt.Sprintf("'key ' || (random() * %d)::int", o.keys-1)
+}
+
+// insertStatement returns the INSERT of an event, whose parameter is the payload.
+func (o outbox) insertStatement() string {
+	if o.keys == 0 {
+		return insertEvent
+	}
+	return `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, ordering_key)
+		values ('order', 'order-42', 'order.created', $1, ` + o.orderingKey() + `)`
+}
+
+func (o outbox) insert(ctx context.Context, tx pgx.Tx, payload []byte) error {
+	_, err := tx.Exec(ctx, o.insertStatement(), payload)
 	return err
 }
 
 func (o outbox) fill(ctx context.Context, sb *sandbox, from, n int) error {
-	key := "null"
-	if o.keys > 0 {
-		key = fmt.Sprintf("'key ' || (random() * %d)::int", o.keys-1)
-	}
-	return sb.fillWith(ctx, from, n, "ordering_key", key)
+	return sb.fillWith(ctx, from, n, "ordering_key", o.orderingKey())
 }
 
 // fillWith inserts n events of liveType, numbered from from. columns and values are as for insertRange.

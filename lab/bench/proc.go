@@ -17,6 +17,35 @@ func cpuTime(pid int) (sum time.Duration) {
 	return sum
 }
 
+// cpuMeter adds up CPU time in nanoseconds, whereas cpuTime counts ticks of 10 ms. Linux forgets the time of a thread that ends, so such a
+// thread counts up to the last call of read that saw it.
+type cpuMeter struct {
+	used    time.Duration         // since the first call of read
+	threads map[int]time.Duration // CPU time of each thread at its last reading; nil before the first
+}
+
+// read adds the time that the threads of these processes have used since the last call.
+func (m *cpuMeter) read(pids []int) {
+	isFirst := m.threads == nil
+	if isFirst {
+		m.threads = map[int]time.Duration{}
+	}
+	for _, pid := range pids {
+		threads, _ := procfs.AllThreads(pid) // after an error the process has ended
+		for _, thread := range threads {
+			stat, err := thread.Schedstat()
+			if err != nil {
+				continue // the thread has ended
+			}
+			total := time.Duration(stat.RunningNanoseconds)
+			if !isFirst {
+				m.used += total - m.threads[thread.PID]
+			}
+			m.threads[thread.PID] = total
+		}
+	}
+}
+
 // memoryUsage is the resident memory of a process in MiB: now, at its peak, and without shared memory and files.
 type memoryUsage struct{ resident, peak, private float64 }
 

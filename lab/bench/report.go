@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"runtime"
@@ -26,16 +27,39 @@ type line struct {
 	goal            goal
 }
 
-// goal is a limit for the ratio of the two values, or for the measured value if there is nothing to compare it with.
+// figure is a measured value.
+type figure struct {
+	name, unit string
+	value      float64
+	goal       goal
+}
+
+// goal has the limits for the ratio of the two values, or for the measured value if there is nothing to compare it with.
 type goal struct {
-	limit  float64
-	atMost bool
+	text            string
+	lowest, highest float64
 }
 
 var noGoal = goal{}
 
-func atMost(limit float64) goal  { return goal{limit, true} }
-func atLeast(limit float64) goal { return goal{limit, false} }
+func atMost(limit float64) goal  { return goal{fmt.Sprint("≤ ", limit), math.Inf(-1), limit} }
+func atLeast(limit float64) goal { return goal{fmt.Sprint("≥ ", limit), limit, math.Inf(1)} }
+
+// near is the goal for two values that should be equal.
+func near(tolerance float64) goal {
+	return goal{fmt.Sprint("1 ± ", tolerance), 1 - tolerance, 1 + tolerance}
+}
+
+// addFigures adds the figures of a round. against is nil, or has the figures to compare them with, in the same order.
+func (r *report) addFigures(figures, against []figure) {
+	for i, f := range figures {
+		if against == nil {
+			r.add(f.name, f.unit, f.value, 0, f.goal)
+		} else {
+			r.add(f.name, f.unit, f.value, against[i].value, f.goal)
+		}
+	}
+}
 
 // add adds the value of a round, and the floor that was measured in the same round, or 0 if there is none.
 func (r *report) add(workload, unit string, value, floor float64, g goal) {
@@ -81,7 +105,10 @@ func (l *line) String() string {
 		}
 		verdict = ratios
 		against = number(median(l.against)) + " " + l.unit
-		ratio = fmt.Sprintf("%.2f (%.2f to %.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
+		ratio = fmt.Sprintf("%.2f", median(ratios))
+		if len(ratios) > 1 {
+			ratio += fmt.Sprintf(" (%.2f to %.2f)", slices.Min(ratios), slices.Max(ratios))
+		}
 	}
 	return fmt.Sprintf("| %s | %s | %s | %s | %s |", l.workload, measured, against, ratio, l.goal.judge(median(verdict)))
 }
@@ -98,14 +125,10 @@ func (g goal) judge(v float64) string {
 	if g == noGoal {
 		return ""
 	}
-	relation, isMet := "≥", v >= g.limit
-	if g.atMost {
-		relation, isMet = "≤", v <= g.limit
+	if g.lowest <= v && v <= g.highest {
+		return g.text + " ✓"
 	}
-	if isMet {
-		return fmt.Sprintf("%s %v ✓", relation, g.limit)
-	}
-	return fmt.Sprintf("%s %v ✗", relation, g.limit)
+	return g.text + " ✗"
 }
 
 // number formats v with three significant digits, or without decimals if it is larger.

@@ -15,6 +15,9 @@ import (
 // streamPayloadSize is the size of the payloads of a stream in bytes.
 const streamPayloadSize = 500
 
+// connectDuration is the time that the writers of a stream get to connect, before the first event.
+const connectDuration = 300 * time.Millisecond
+
 // stream describes events that are inserted at a constant rate, without BEGIN and COMMIT. Unlike a workload it ends on time, even if its
 // writers can't keep up.
 type stream struct {
@@ -38,7 +41,7 @@ func (sb *sandbox) writeStream(ctx context.Context, s stream, eventType string, 
 	defer cancel()
 	inserted := make([]time.Duration, s.events(length))
 	burst := max(s.burst, 1)
-	start := now() + 300*time.Millisecond // when all writers are connected
+	start := now() + connectDuration
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range s.writers {
 		g.Go(func() error {
@@ -146,4 +149,19 @@ func (r streamResult) lastFifth() []float64 { return r.lags[len(r.lags)*4/5:] }
 
 func (r streamResult) String() string {
 	return fmt.Sprintf("%d events, %s, %d behind, %d missing", len(r.lags), formatPercentiles(r.lags), r.behind, r.missing)
+}
+
+// lagsOf returns the differences between from and to in milliseconds.
+func lagsOf(from, to []time.Duration) []float64 {
+	lags := make([]float64, len(from))
+	for i := range from {
+		lags[i] = kit.Milliseconds(to[i] - from[i])
+	}
+	return lags
+}
+
+// formatPercentiles formats the percentiles of latencies for the log.
+func formatPercentiles(lags []float64) string {
+	return fmt.Sprintf("p50 %.2f, p90 %.2f, p99 %.2f, max %.2f ms", kit.Percentile(lags, 50), kit.Percentile(lags, 90),
+		kit.Percentile(lags, 99), kit.Percentile(lags, 100))
 }

@@ -18,20 +18,53 @@ import (
 // settleDuration is the time after the last event until a relay of many outboxes has closed the connections that it does not need.
 const settleDuration = 27 * time.Second
 
-// tenants measures a relay that serves 200 schemas of one database, beside one that serves a single outbox.
+const manyTenants = 200
+
+// tenantsParts are the parts of the scenario tenants. The part settled goes on where start ends.
+var tenantsParts = []string{"start", "settled"}
+
+// tenants measures a relay that serves 200 schemas of one database. Its start is compared with that of the build of -against, and the time
+// after that with a relay that serves a single outbox.
 func tenants(ctx context.Context, b *bench) error {
+	var otherStart []figure
+	if b.against != "" && b.parts.MatchString("start") {
+		err := b.withTenants(ctx, b.builds()[1], manyTenants, func(t *tenantFlow) (err error) {
+			otherStart, err = t.measureStart(ctx)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	settled := b.parts.MatchString("settled")
 	var oneLags []float64
 	var oneCommits float64
-	err := b.withTenants(ctx, 1, func(t *tenantFlow) (err error) {
-		if oneLags, err = t.measureLatency(ctx); err == nil {
+	if settled {
+		err := b.withTenants(ctx, outbox{}, 1, func(t *tenantFlow) (err error) {
+			if _, err = t.measureStart(ctx); err != nil {
+				return err
+			}
+			if oneLags, err = t.measureLatency(ctx, b.length()/2); err != nil {
+				return err
+			}
 			oneCommits, err = t.measureCommits(ctx)
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		return err
-	})
-	if err != nil {
-		return err
 	}
-	return b.withTenants(ctx, 200, func(t *tenantFlow) error { return t.report(ctx, oneLags, oneCommits) })
+	return b.withTenants(ctx, outbox{}, manyTenants, func(t *tenantFlow) error {
+		start, err := t.measureStart(ctx)
+		if err != nil {
+			return err
+		}
+		b.report.addFigures(start, otherStart)
+		if !settled {
+			return nil
+		}
+		return t.report(ctx, oneLags, oneCommits)
+	})
 }
 
 // tenantFlow is a running relay with outboxes in schemas of one database.
@@ -43,8 +76,8 @@ type tenantFlow struct {
 }
 
 // withTenants creates n outboxes, starts a relay, and calls measure.
-func (b *bench) withTenants(ctx context.Context, n int, measure func(*tenantFlow) error) error {
-	return b.withInstallation(ctx, layout{schemas: n}, func(in *installation) error {
+func (b *bench) withTenants(ctx context.Context, build outbox, n int, measure func(*tenantFlow) error) error {
+	return b.withInstallation(ctx, layout{schemas: n, build: build}, func(in *installation) error {
 		return in.sandbox.runFlow(ctx, in.relay, 5_000_000, func(f *flow) error {
 			return measure(&tenantFlow{flow: f, installation: in, inserts: in.forEachSchema(insertEvent)})
 		})
@@ -56,7 +89,7 @@ func (t *tenantFlow) anyInsert() string { return t.inserts[rand.N(len(t.inserts)
 // report measures the relay with events, idle, with a new tenant and under full load. The parameters are the figures of one outbox.
 func (t *tenantFlow) report(ctx context.Context, oneLags []float64, oneCommits float64) error {
 	b, name, pid := t.sandbox.bench, fmt.Sprint(len(t.inserts), " schemas"), t.running.(*relayProcess).PID()
-	lags, err := t.measureLatency(ctx)
+	lags, err := t.measureLatency(ctx, b.length()/2)
 	if err != nil {
 		return err
 	}
@@ -66,7 +99,7 @@ func (t *tenantFlow) report(ctx context.Context, oneLags []float64, oneCommits f
 	}
 
 	time.Sleep(b.scaledDuration(settleDuration))
-	length := b.scaledDuration(30 * time.Second)
+	length := b.length()
 	relay, servers := cpuTime(pid), b.cpuUsage()
 	time.Sleep(length)
 	relay, servers = cpuTime(pid)-relay, b.cpuUsage().since(servers)
@@ -108,7 +141,7 @@ func (t *tenantFlow) reportIdleWAL(ctx context.Context, name string) error {
 	if err := db.QueryRow(ctx, "select pg_current_wal_insert_lsn()::text").Scan(&start); err != nil {
 		return err
 	}
-	length := b.scaledDuration(time.Minute)
+	length := 2 * b.length()
 	time.Sleep(length)
 	var bytes float64
 	err := db.QueryRow(ctx, "select pg_current_wal_insert_lsn() - $1::text::pg_lsn", start).Scan(&bytes)
@@ -119,16 +152,10 @@ func (t *tenantFlow) reportIdleWAL(ctx context.Context, name string) error {
 // reportResources adds the relay's connections to both servers, the memory of its sessions in PostgreSQL, and its own memory.
 func (t *tenantFlow) reportResources(ctx context.Context, name string) error {
 	report := &t.sandbox.bench.report
-	var sessions []int
-	err1 := t.sandbox.db.QueryRow(ctx, `select array(select pid from pg_stat_activity
-		where datname = current_database() and starts_with(application_name, 'outbox-relay '))`).Scan(&sessions)
-	sessionMemory := 0.0
-	for _, pid := range sessions {
-		sessionMemory += readMemory(pid).private
-	}
+	sessions, sessionMemory, err1 := t.readSessions(ctx)
 	memory := readMemory(t.running.(*relayProcess).PID())
 	clients, err2 := t.sandbox.bench.stack.Rabbitmqctl(ctx, "--quiet", "list_connections", "client_properties")
-	report.add(name+", connections to PostgreSQL", "", float64(len(sessions)), 0, atMost(12))
+	report.add(name+", connections to PostgreSQL", "", float64(sessions), 0, atMost(12))
 	report.add(name+", their memory in PostgreSQL", "MiB", sessionMemory, 0, noGoal)
 	report.add(name+", connections to RabbitMQ", "", float64(strings.Count(clients, `"connection_name","outbox-relay `)), 0, noGoal)
 	report.add(name+", memory of the relay", "MiB", memory.resident, 0, noGoal)
@@ -136,12 +163,35 @@ func (t *tenantFlow) reportResources(ctx context.Context, name string) error {
 	return errors.Join(err1, err2)
 }
 
-// measureLatency writes 200 events a second to random outboxes. It returns the times from COMMIT to arrival in milliseconds, for the last 15
-// seconds. Before that, PostgreSQL plans the statements of each outbox in each session.
-func (t *tenantFlow) measureLatency(ctx context.Context) ([]float64, error) {
-	b := t.sandbox.bench
-	warmUp := workload{rate: 200, length: time.Duration(len(t.inserts)) * 200 * time.Millisecond}
-	w := workload{writers: 4, rate: warmUp.rate, length: warmUp.length + b.scaledDuration(15*time.Second)}
+// readSessions returns the number of the relay's sessions in PostgreSQL, and their private memory in MiB.
+func (t *tenantFlow) readSessions(ctx context.Context) (n int, memory float64, err error) {
+	var pids []int
+	err = t.sandbox.db.QueryRow(ctx, `select array(select pid from pg_stat_activity
+		where datname = current_database() and starts_with(application_name, 'outbox-relay '))`).Scan(&pids)
+	for _, pid := range pids {
+		memory += readMemory(pid).private
+	}
+	return len(pids), memory, err
+}
+
+// measureStart measures the first 40 events of each outbox, on average. During them PostgreSQL plans the statements of the relay.
+func (t *tenantFlow) measureStart(ctx context.Context) ([]figure, error) {
+	length := time.Duration(len(t.inserts)) * 200 * time.Millisecond
+	lags, err := t.measureLatency(ctx, length)
+	if err != nil {
+		return nil, err
+	}
+	sessions, memory, err := t.readSessions(ctx)
+	name := fmt.Sprintf("%d schemas, first %s at 200 events/s", len(t.inserts), length)
+	return append(latencyFigures(name, lags),
+		figure{name + ", max", "ms", kit.Percentile(lags, 100), noGoal},
+		figure{name + ", connections to PostgreSQL", "", float64(sessions), noGoal},
+		figure{name + ", their memory in PostgreSQL", "MiB", memory, noGoal}), err
+}
+
+// measureLatency writes 200 events a second to random outboxes. It returns the times from COMMIT to arrival in milliseconds.
+func (t *tenantFlow) measureLatency(ctx context.Context, length time.Duration) ([]float64, error) {
+	w := workload{writers: 4, rate: 200, length: length, first: int(t.numbers.Load())}
 	commits, err := t.sandbox.write(ctx, w, func(ctx context.Context, tx pgx.Tx, payload []byte) error {
 		_, err := tx.Exec(ctx, t.anyInsert(), payload)
 		return err
@@ -149,18 +199,18 @@ func (t *tenantFlow) measureLatency(ctx context.Context) ([]float64, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.numbers.Store(int64(len(commits)))
+	t.numbers.Add(int64(len(commits)))
 	if err := t.await(ctx, len(commits)); err != nil {
 		return nil, err
 	}
-	lags, first := summarizeStream(commits, t.consumer.at, now(), now()).lags, warmUp.events()
-	b.log("%d outboxes: first %s: %s; then: %s", len(t.inserts), warmUp.length, formatPercentiles(lags[:first]), formatPercentiles(lags[first:]))
-	return lags[first:], nil
+	lags := lagsOf(commits, t.consumer.at[w.first:])
+	t.sandbox.bench.log("%d outboxes, %s: %s", len(t.inserts), length, formatPercentiles(lags))
+	return lags, nil
 }
 
-// measureCommits returns how many events 16 writers commit to random outboxes in a second, in the second half of 30 seconds.
+// measureCommits returns how many events 16 writers commit to random outboxes in a second, in the second half of -duration.
 func (t *tenantFlow) measureCommits(ctx context.Context) (float64, error) {
-	half := t.sandbox.bench.scaledDuration(15 * time.Second)
+	half := t.sandbox.bench.length() / 2
 	first, end := t.numbers.Load(), now()+2*half
 	var writers errgroup.Group
 	for range 16 {

@@ -14,12 +14,13 @@ type workload struct {
 	writers int
 	rate    int // events per second of all writers together
 	length  time.Duration
+	first   int // number of the first event
 }
 
 func (w workload) events() int { return int(float64(w.rate) * w.length.Seconds()) }
 
-// write runs the writers. It returns the time just before the COMMIT of each event, by event number. The writers take turns at equal
-// intervals, with a random deviation of up to a quarter of a writer's period.
+// write runs the writers. It returns the time just before the COMMIT of each event, in the order of their numbers. The writers take
+// turns at equal intervals, with a random deviation of up to a quarter of a writer's period.
 func (sb *sandbox) write(ctx context.Context, w workload, insert func(ctx context.Context, tx pgx.Tx, payload []byte) error) (
 	[]time.Duration, error,
 ) {
@@ -40,7 +41,7 @@ func (sb *sandbox) write(ctx context.Context, w workload, insert func(ctx contex
 				time.Sleep(due + jitter - now())
 				due += period
 				err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-					err := insert(ctx, tx, payload(n))
+					err := insert(ctx, tx, payload(w.first+n))
 					committing[n] = now()
 					return err
 				})

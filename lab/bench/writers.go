@@ -38,7 +38,7 @@ type insertTurns struct {
 // compareWriters compares the commits of single events with those into a plain table, while only the writers run. All writers change the table
 // several times a second, so that changes in the speed of the machine affect both in the same way.
 func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, error) {
-	const writers, turn, warmUpTurns = 16, 250 * time.Millisecond, 4
+	const writers, warmUpTurns = 16, 4
 	w := &insertTurns{statements: [2]string{insertPlain, insertEvent}}
 	var took [2]time.Duration
 	err := b.withSandbox(ctx, classic, func(sb *sandbox) (err error) {
@@ -50,7 +50,7 @@ func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, erro
 		for range writers {
 			g.Go(func() error { return sb.runInserts(ctx, writing, w) })
 		}
-		for i := 0; i < warmUpTurns+2*int(b.scaledDuration(10*time.Second)/turn) && err == nil; i++ {
+		for i := 0; i < warmUpTurns+2*int(b.length()/3/turnDuration+1) && err == nil; i++ {
 			if i == warmUpTurns {
 				w.committed[0].Store(0)
 				w.committed[1].Store(0)
@@ -58,7 +58,7 @@ func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, erro
 			}
 			began := now()
 			w.turn.Store(int64(i % 2))
-			err = kit.Sleep(ctx, turn)
+			err = kit.Sleep(ctx, turnDuration)
 			took[i%2] += now() - began
 		}
 		stop()
@@ -66,7 +66,7 @@ func compareWriters(ctx context.Context, b *bench, build outbox) ([]figure, erro
 	})
 	plain, events := float64(w.committed[0].Load())/took[0].Seconds(), float64(w.committed[1].Load())/took[1].Seconds()
 	b.log("%d writers: %.0f commits/s into a plain table, %.0f into the outbox", writers, plain, events)
-	return []figure{{"16 writers, no relay running", "of a plain table's commits", events / plain}}, err
+	return []figure{{"16 writers, no relay running", "of a plain table's commits", events / plain, noGoal}}, err
 }
 
 // runInserts is a writer, which inserts until writing is done. It uses the low-level API of pgconn, to use as little CPU time as possible.
