@@ -152,3 +152,16 @@ func TestRefusedClaimChangesNothingAndCanBeListed(t *testing.T) {
 		t.Errorf("listed %v", skipped)
 	}
 }
+
+// The takeover that reaches the limit must not read the event, or the event would kill this relay, too.
+func TestLastTakeoverDoesNotReadTheEvent(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	table.insert(2, "status", "'PUBLISHING'", "term", "1", "claim_expires_at", "now()", "takeovers", "n + 2")
+	beforeLast := o.mustClaim(nil, 1).Events[0]
+	last := o.mustClaim(nil, 2).Events[0]
+	if beforeLast.Payload == nil || last.Payload != nil || last.Takeovers != o.request.MaxTakeovers {
+		t.Errorf("claimed %+v and %+v", beforeLast, last)
+	}
+}

@@ -128,15 +128,15 @@ func (f *Frontier) args(v *CommonArgs) namedArgs {
 	}
 }
 
-// earliestLane returns the earliest of the positions at which the searches of the lanes begin.
-func (f *Frontier) earliestLane() position {
-	earliest := f.lanes[Lanes[0]]
+// commonLanePosition returns the position at which the searches of all lanes begin. ok is false if they differ, because an event is due.
+func (f *Frontier) commonLanePosition() (p position, ok bool) {
+	p = f.lanes[Lanes[0]]
 	for _, lane := range Lanes {
-		if f.lanes[lane].time.Before(earliest.time) {
-			earliest = f.lanes[lane]
+		if !f.lanes[lane].time.Equal(p.time) {
+			return position{}, false
 		}
 	}
-	return earliest
+	return p, true
 }
 
 // check returns an error if a claim shows that the frontier is no longer valid.

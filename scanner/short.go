@@ -3,6 +3,8 @@ package scanner
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,16 +14,20 @@ import (
 // maxShortClaim is the maximum number of events in a short claim. With more, the start of the general statement hardly matters.
 const maxShortClaim = 32
 
-// claimShort tries to claim the new events with short_claim.sql, which takes about half the time of claim.sql. If ok is true, the result is
-// the one that claim.sql would have had. If not, something is unusual or there is no new event, and the table and the frontier are unchanged.
+// claimShort tries to claim the new events with short_claim.sql, which is quicker than claim.sql. If ok is true, the result is
+// the one that claim.sql would have had. If not, something is unusual or there is no new event, and nothing was claimed.
 func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (claim Claim, ok bool, err error) {
+	lanes, ok := f.commonLanePosition()
+	if !ok {
+		return Claim{}, false, nil
+	}
 	claim, args := s.newClaim(f, r)
 	maxEvents := min(r.MaxEvents, maxShortClaim)
 	args["max_events"] = maxEvents
 	args["max_event_bytes"] = min(r.MaxBytes/int64(maxEvents), int64(s.opts.MaxEventBytes))
-	args["lanes_time"] = f.earliestLane().searchTime()
+	args["lanes_time"] = lanes.searchTime()
 
-	seen := summaryRow{isOwner: true} // or no event would be claimed
+	seen := summaryRow{isOwner: true} // the statement returns rows only while the term goes on
 	var found int
 	err = s.queryClaim(ctx, s.statements.ShortClaim, args, func(rows pgx.Rows) (err error) {
 		inEachRow := seen.frontierColumns()
@@ -47,7 +53,8 @@ func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (clai
 	return claim, true, nil
 }
 
-// undoClaim makes the events of a claim new again, and takes their attempt back. Its errors are no refusals, because events stay claimed.
+// undoClaim makes the events of a claim new again, and takes their attempt back. If that fails, the term has to end, so IsRefusal is
+// false for its errors.
 func (s *Scanner) undoClaim(ctx context.Context, term Term, claim *Claim) error {
 	marks := make([]*Mark, len(claim.Events))
 	for i := range claim.Events {
@@ -56,7 +63,8 @@ func (s *Scanner) undoClaim(ctx context.Context, term Term, claim *Claim) error 
 	}
 	unmarked, err := s.Mark(ctx, term, marks)
 	if err == nil && len(unmarked) > 0 {
-		err = fmt.Errorf("%d events could not be handed back: look at the triggers of the table", len(unmarked))
+		cause := slices.Collect(maps.Values(unmarked))[0].Error()
+		return fmt.Errorf("handing back %d events: %s", len(unmarked), cause)
 	}
 	return err
 }

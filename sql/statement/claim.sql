@@ -16,7 +16,8 @@
 --   @list_only             if true, it claims nothing, and only lists the events
 -- What it reads of each event:
 --   @max_event_bytes       the contents of a larger event are not read
---   @max_takeovers         nor are those of an event with so many takeovers
+--   @max_takeovers         nor are those of an event with so many takeovers, including this one
+-- How it finds the earlier event of an ordering key:
 --   @continue_after_dead   whether a DEAD event lets the later ones of its ordering key pass
 --   @busy_keys, @key_starts   for a few ordering keys: a sequence number below which none of their events waits
 --
@@ -44,8 +45,7 @@ with ended as materialized (
 ), locked as materialized (
   -- 4. Lock the events that fit, except those that another session has locked or changed. The case keeps a claim without events from
   -- locking the owner's row, for which it would need a transaction id.
-  select e.ctid as tid, bytes, bytes <= @max_event_bytes::bigint and found.takeovers < @max_takeovers::int as is_readable
-  from found join only {{.schema}}.events e on e.ctid = found.tid
+  select e.ctid as tid, bytes from found join only {{.schema}}.events e on e.ctid = found.tid
   where case when fits and not @list_only then {{template "lock_term.sql" .}} end
   for update of e skip locked
 
@@ -60,10 +60,10 @@ with ended as materialized (
   returning {{template "event_columns.sql" .}}, takeovers, bytes, held_at is not null as was_held,
     case when available_at = created_at then 0 else date_part('epoch', available_at) - date_part('epoch', clock_timestamp()) end as due_in,
     available_at > created_at + interval '{{.clock_tolerance}}' as is_scheduled,
-    case when is_readable then payload end as payload,
-    case when is_readable then payload_bytes end as payload_bytes,
-    case when is_readable then headers end as headers,
-    case when is_readable then properties end as properties
+    case when bytes <= @max_event_bytes::bigint and takeovers < @max_takeovers::int then payload end as payload,
+    case when bytes <= @max_event_bytes and takeovers < @max_takeovers then payload_bytes end as payload_bytes,
+    case when bytes <= @max_event_bytes and takeovers < @max_takeovers then headers end as headers,
+    case when bytes <= @max_event_bytes and takeovers < @max_takeovers then properties end as properties
 
 ), summary as materialized (
   -- 6. Report what the next claim needs to know: the first event of each lane, and the events that were found, but not claimed.
