@@ -71,7 +71,7 @@ type Listener interface {
 	RoundTrip() (roundTrip time.Duration, connected bool)
 }
 
-// Options configure a Dispatcher. All but Trace are required.
+// Options configure a Dispatcher. All but Trace and AddToReport are required.
 type Options struct {
 	ScanInterval time.Duration // time between two scans
 	BatchSize    int           // maximum number of events in one claim
@@ -86,6 +86,8 @@ type Options struct {
 	// Trace is called for each attempt whose outcome was written to the table, always by the same goroutine. It returns the id of the
 	// attempt's trace, or "" if it has none.
 	Trace func(event.Attempt) (traceID string)
+	// AddToReport adds the facts that the dispatcher does not know to the relay's report. It must not block.
+	AddToReport func(*event.Report)
 }
 
 // Dispatcher moves the events of one outbox. Run may be called once. Any goroutine may call the other methods.

@@ -52,5 +52,8 @@ func (d *Dispatcher) Report() event.Report {
 	report.ListenerConnected = connected
 	report.RoundTripSeconds = roundTrip.Seconds()
 	d.stats.AddToReport(&report)
+	if d.opts.AddToReport != nil {
+		d.opts.AddToReport(&report)
+	}
 	return report
 }

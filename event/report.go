@@ -19,6 +19,9 @@ type Report struct {
 	FoundByReason       map[string]int64 `json:"found"`                     // number of events, by the reason for polling the table, such as notify or scan
 	// History contains the last 60 minutes, the oldest first. The last one is the current minute, which is not over yet.
 	History []MinuteStats `json:"history"`
+
+	// Routing is nil in the report of an older relay.
+	Routing *Routing `json:"routing,omitempty"`
 }
 
 // MinuteStats summarizes the events that a relay published in one minute. The lag of an event is the time from when it could first be sent

@@ -138,6 +138,9 @@ func (r Route) State() State {
 	return state
 }
 
+// Node is like Publisher.Node, for the shared connection.
+func (r Route) Node() Node { return r.pool.shared.Node() }
+
 // Destination is like Publisher.Destination.
 func (r Route) Destination(e *event.Event) (exchange, routingKey string) {
 	return r.pool.shared.Destination(e)

@@ -88,6 +88,7 @@ type Publisher struct {
 	mu      sync.Mutex
 	session *session // nil if there is no connection
 	state   State
+	node    Node
 	ready   chan struct{} // closed while events can be published
 }
 
@@ -100,6 +101,11 @@ type State struct {
 
 // ready reports whether events can be published.
 func (s State) ready() bool { return s.Connected && !s.Blocked }
+
+// Node says to which RabbitMQ a Publisher is connected, or last tried to connect. It contains no secret.
+type Node struct {
+	Vhost string
+}
 
 // Await sends the events of one call of Publish that need a spare channel, waits for all outcomes, and returns them in the order of the
 // events. If ctx is done first, events without a confirm have the outcome Unknown. Call it exactly once, with a context that ends later
@@ -137,6 +143,19 @@ func (p *Publisher) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.state
+}
+
+// Node returns the node of the connection, or of the last attempt to connect.
+func (p *Publisher) Node() Node {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.node
+}
+
+func (p *Publisher) setNode(node Node) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.node = node
 }
 
 // Ready returns a channel that is closed as soon as RabbitMQ is connected and does not block publishers.

@@ -45,6 +45,18 @@ func (r router) route(e *event.Event) (dest, usual destination, err error) {
 	return usual, usual, err
 }
 
+// Destination returns the exchange and the routing key with which a relay with the given settings publishes an event. It uses
+// routing.Outbox in place of e.Outbox. An error means that the routing key template is wrong, or fails for this event.
+func Destination(routing event.Routing, e event.Event) (exchange, routingKey string, err error) {
+	keyFunc, err := parseRoutingKey(routing.RoutingKey)
+	if err != nil {
+		return "", "", fmt.Errorf("routing key template: %w", err)
+	}
+	e.Outbox = routing.Outbox
+	dest, _, err := router{routing.Exchange, keyFunc}.route(&e)
+	return dest.exchange, dest.routingKey, err
+}
+
 // routingKeyFunc returns the routing key for an event that has none of its own.
 type routingKeyFunc func(*event.Event) (string, error)
 

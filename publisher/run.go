@@ -58,6 +58,7 @@ func (p *Publisher) connect(ctx context.Context, prepare func(*session) error) (
 	}
 	for range endpoints {
 		ep := endpoints[p.nextEndpoint.Load()%int64(len(endpoints))]
+		p.setNode(Node{Vhost: ep.uri.Vhost})
 		s, err := p.dial(ctx, ep, prepare)
 		if err == nil {
 			return s, nil
