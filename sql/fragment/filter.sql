@@ -5,5 +5,7 @@
     and (@outcome::text is null or coalesce(e.timeline->-1->>'outcome', 'none') = @outcome)
     and (@error::text is null or strpos(lower(e.last_error), lower(@error)) > 0)
     and (@since::timestamptz is null or e.created_at >= @since) and (@until::timestamptz is null or e.created_at <= @until)
+    and (@published_since::timestamptz is null or e.published_at >= @published_since)
+    and (@published_until::timestamptz is null or e.published_at <= @published_until)
     and (@after_id::uuid is null or case when @newest_first::boolean then e.id < @after_id else e.id > @after_id end)
     and (@after_sequence::bigint is null or case when @newest_first then e.sequence < @after_sequence else e.sequence > @after_sequence end)

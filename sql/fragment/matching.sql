@@ -1,10 +1,18 @@
 {{- /* The events that match filter.sql: the first @max_events from each index that can contain them, or all if that is null. Held, paused,
        rejected and scheduled events have to be sorted for that. The statement must not be prepared, because its plan depends on the values.
-         @unpublished_only         true: search the small indexes, by sequence number; false: search the primary key, by id
+         @by_sequence              true: sort by sequence number; false: search the primary key, by id
+         @unpublished_only         if @by_sequence: whether to search the small indexes, and not events_finished
          @lowest_id, @highest_id   the range of ids that can match */ -}}
 (select * from only {{.schema}}.events e
- where not @unpublished_only::boolean and e.id between @lowest_id::uuid and @highest_id::uuid and {{template "filter.sql"}}
+ where not @by_sequence::boolean and e.id between @lowest_id::uuid and @highest_id::uuid and {{template "filter.sql"}}
  order by {{template "order_by.sql" "e.id"}} limit @max_events)
+union all
+{{- /* An event is finished when its mark is written. That is never before published_at, but after an outage it can be much later. So only
+       @published_since limits the search. The sequence number gives the order of each ordering key, which ids and times may not. */}}
+(select * from only {{.schema}}.events e
+ where @by_sequence and not @unpublished_only::boolean and e.finished_at >= coalesce(@published_since::timestamptz, '-infinity')
+   and {{template "filter.sql"}}
+ order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
 union all
 (select * from only {{.schema}}.events e
  where @unpublished_only and @statuses && '{PENDING,PUBLISHING}' and e.waits_for = 'relay' and {{template "filter.sql"}}

@@ -26,6 +26,9 @@ type FilterParams struct {
 	Error         string   `json:"error" name:"error" placeholder:"TEXT" help:"Part of the event's last error, in upper or lower case."`
 	Since         string   `json:"since" name:"since" placeholder:"WHEN" help:"Created at this time or later: 2026-05-04T13:00:00Z, 2026-05-04, or 90m for 90 minutes ago."`
 	Until         string   `json:"until" name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`
+
+	PublishedSince string `json:"published_since" name:"published-since" placeholder:"WHEN" help:"PUBLISHED, and last confirmed by RabbitMQ at this time or later, whenever it was created."`
+	PublishedUntil string `json:"published_until" name:"published-until" placeholder:"WHEN" help:"PUBLISHED, and last confirmed by RabbitMQ at this time or earlier."`
 }
 
 // Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the
@@ -59,7 +62,8 @@ func (e *ParamError) orNil() error {
 
 // Empty reports whether no parameter is given, so that every event matches.
 func (f *FilterParams) Empty() bool {
-	return len(f.Status) == 0 && f.EventType+f.AggregateType+f.AggregateID+f.OrderingKey+f.Outcome+f.Error+f.Since+f.Until == ""
+	return len(f.Status) == 0 && !f.hasPublishingTime() &&
+		f.EventType+f.AggregateType+f.AggregateID+f.OrderingKey+f.Outcome+f.Error+f.Since+f.Until == ""
 }
 
 // Check returns a *ParamError if values are invalid.
@@ -74,6 +78,8 @@ func (f *FilterParams) check() *ParamError {
 	const timeFormats = " must be a time such as 2026-05-04T13:00:00Z, a day such as 2026-05-04, or how long ago, such as 90m"
 	e.require(f.Since == "" || parseTime(f.Since, time.Now()).Valid, "since"+timeFormats)
 	e.require(f.Until == "" || parseTime(f.Until, time.Now()).Valid, "until"+timeFormats)
+	e.require(f.PublishedSince == "" || parseTime(f.PublishedSince, time.Now()).Valid, "published since"+timeFormats)
+	e.require(f.PublishedUntil == "" || parseTime(f.PublishedUntil, time.Now()).Valid, "published until"+timeFormats)
 	return e
 }
 
@@ -103,6 +109,12 @@ func (f *FilterParams) unpublishedOnly() bool {
 	return len(f.Status) > 0 && !slices.Contains(f.statuses(), string(event.Published))
 }
 
+// hasPublishingTime reports whether the filter selects by the time of publishing. Then the statements can use the index events_finished.
+func (f *FilterParams) hasPublishingTime() bool { return f.PublishedSince+f.PublishedUntil != "" }
+
+// sortsBySequence reports whether the events are sorted by their sequence numbers. Otherwise they are read from the primary key, by id.
+func (f *FilterParams) sortsBySequence() bool { return f.unpublishedOnly() || f.hasPublishingTime() }
+
 // maxIDSkew is the assumed maximum difference between the time in an event's id and created_at, which is the time when the event's
 // transaction began.
 const maxIDSkew = time.Hour
@@ -111,7 +123,7 @@ const maxIDSkew = time.Hour
 // contain the time, so Since and Until limit the range of ids, unless the search by id would meet other ids (hasNonV7IDs).
 func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.StrictNamedArgs, hasNonV7IDs bool, err error) {
 	now, err := o.databaseTime(ctx)
-	if err == nil && !f.unpublishedOnly() {
+	if err == nil && !f.sortsBySequence() {
 		hasNonV7IDs, err = queryRow(ctx, o, o.sql.HasNonV7Ids, nil, pgx.RowTo[bool])
 	}
 	since, until := parseTime(f.Since, now), parseTime(f.Until, now)
@@ -132,6 +144,10 @@ func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.Str
 		"error":          zeronull.Text(f.Error),
 		"since":          since,
 		"until":          until,
+
+		"published_since": parseTime(f.PublishedSince, now),
+		"published_until": parseTime(f.PublishedUntil, now),
+		"by_sequence":     f.sortsBySequence(),
 
 		"unpublished_only": f.unpublishedOnly(), "lowest_id": lowest.String(), "highest_id": highest.String(),
 		"newest_first": nil, "max_events": nil, "after_id": nil, "after_sequence": nil,

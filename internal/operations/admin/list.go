@@ -69,8 +69,8 @@ func CheckLimit(limit int) error {
 var ErrCursor error = &ParamError{[]string{"the cursor does not belong to this list: repeat the filters that it was printed for"}}
 
 // List returns one page of the events that match the filter, the newest first unless p.OldestFirst is set. It sorts events by id, or by
-// sequence number if the filter excludes PUBLISHED events. If only few of many PUBLISHED events match, List is slow, because it reads all
-// of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
+// sequence number if the filter excludes PUBLISHED events or has a time of publishing. If only few of many PUBLISHED events match, List is
+// slow, because it reads all of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
 func (o *Outbox) List(ctx context.Context, f FilterParams, p PageRequest) (*EventPage, error) {
 	return o.list(ctx, f, p, pgx.RowToStructByName[Event])
 }
@@ -85,9 +85,9 @@ func (o *Outbox) list(ctx context.Context, f FilterParams, p PageRequest, readEv
 		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
 	args["newest_first"], args["max_events"] = !p.OldestFirst, p.Limit+1
-	if sequence, err := strconv.ParseInt(strings.TrimPrefix(p.After, "s"), 10, 64); err == nil && f.unpublishedOnly() {
+	if sequence, err := strconv.ParseInt(strings.TrimPrefix(p.After, "s"), 10, 64); err == nil && f.sortsBySequence() {
 		args["after_sequence"] = sequence
-	} else if id, err := uuid.Parse(strings.TrimPrefix(p.After, "i")); err == nil && !f.unpublishedOnly() {
+	} else if id, err := uuid.Parse(strings.TrimPrefix(p.After, "i")); err == nil && !f.sortsBySequence() {
 		args["after_id"] = id.String()
 	} else if p.After != "" {
 		return nil, ErrCursor
@@ -99,7 +99,7 @@ func (o *Outbox) list(ctx context.Context, f FilterParams, p PageRequest, readEv
 	if len(list.Events) > p.Limit {
 		list.Events = list.Events[:p.Limit]
 		last := &list.Events[p.Limit-1]
-		if list.Next = "i" + last.ID.String(); f.unpublishedOnly() {
+		if list.Next = "i" + last.ID.String(); f.sortsBySequence() {
 			list.Next = "s" + strconv.FormatInt(last.Sequence, 10)
 		}
 	}

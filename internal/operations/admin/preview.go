@@ -101,16 +101,24 @@ func (o *Outbox) selectEvents(ctx context.Context, c *Change) (s Selection, ids 
 	if err != nil || next == "" {
 		return Selection{IDs: ids, Filter: FilterParams{Status: f.Status}}, ids, err
 	}
-	// There are too many ids to keep. Fixed times exclude the events that are inserted later.
+	// There are too many ids to keep. Fixed times exclude the events that are inserted or published later.
 	now, err := o.databaseTime(ctx)
-	if since := parseTime(f.Since, now); since.Valid {
-		f.Since = since.Time.UTC().Format(time.RFC3339Nano)
+	f.Since, f.Until = fixPeriod(f.Since, f.Until, now)
+	if f.hasPublishingTime() {
+		f.PublishedSince, f.PublishedUntil = fixPeriod(f.PublishedSince, f.PublishedUntil, now)
 	}
-	if until := parseTime(f.Until, now); until.Valid && until.Time.Before(now) {
-		now = until.Time
-	}
-	f.Until = now.UTC().Format(time.RFC3339Nano)
 	return Selection{Filter: f}, ids, err
+}
+
+// fixPeriod converts two times of a filter, which may be durations before now, to timestamps. The period ends now at the latest.
+func fixPeriod(since, until string, now time.Time) (fixedSince, fixedUntil string) {
+	if start := parseTime(since, now); start.Valid {
+		fixedSince = start.Time.UTC().Format(time.RFC3339Nano)
+	}
+	if end := parseTime(until, now); end.Valid && end.Time.Before(now) {
+		return fixedSince, end.Time.UTC().Format(time.RFC3339Nano)
+	}
+	return fixedSince, now.UTC().Format(time.RFC3339Nano)
 }
 
 // listIDs is like List, but returns only the ids and the next cursor.

@@ -15,7 +15,7 @@ import (
 // list returns the events that match the query parameters.
 func (s *server) list(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "status", "event_type", "aggregate_type", "aggregate_id", "ordering_key", "outcome", "error", "since", "until",
-		"limit", "after", "order")
+		"published_since", "published_until", "limit", "after", "order")
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func (s *server) list(r *http.Request) (any, error) {
 	return s.outbox.List(r.Context(), admin.FilterParams{
 		Status: q["status"], EventType: q.Get("event_type"), AggregateType: q.Get("aggregate_type"),
 		AggregateID: q.Get("aggregate_id"), OrderingKey: q.Get("ordering_key"), Outcome: q.Get("outcome"), Error: q.Get("error"),
-		Since: q.Get("since"), Until: q.Get("until"),
+		Since: q.Get("since"), Until: q.Get("until"), PublishedSince: q.Get("published_since"), PublishedUntil: q.Get("published_until"),
 	}, admin.PageRequest{After: q.Get("after"), Limit: readLimit(q), OldestFirst: q.Get("order") == "oldest"})
 }
 
