@@ -125,6 +125,8 @@ func (c *checks) logChange(f *setup.Finding) {
 		c.problems[f.Check] = problem
 	}
 	if (!isKnown || f.StopsAllEvents) && problem.Allow() {
-		c.outbox.log.Warn("the database is not set up as the relay needs it", "check", f.Check, "error", f.Text, "remedy", f.Remedy.String())
+		remedy := f.Remedy
+		remedy.Command = c.outbox.suggest(remedy.Command)
+		c.outbox.log.Warn("the database is not set up as the relay needs it", "check", f.Check, "error", f.Text, "remedy", remedy.String())
 	}
 }

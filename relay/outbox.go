@@ -178,6 +178,14 @@ func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks
 	return options
 }
 
+// suggest makes a command line such as "outbox-relay status" work on this outbox.
+func (o *outbox) suggest(command string) string {
+	if o.relay.isSingle {
+		return setup.AddOutboxFlag(command, "", o.schema)
+	}
+	return setup.AddOutboxFlag(command, o.name, o.schema)
+}
+
 // checkSchema returns a *sql.SchemaError if the schema is missing, has the wrong version, or must not be used. It adds the cause to other
 // errors.
 func (o *outbox) checkSchema(ctx context.Context, table *scanner.Scanner) error {

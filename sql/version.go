@@ -96,9 +96,10 @@ func ReadVersion(ctx context.Context, db Database, schema string) (int32, error)
 		return 0, refuse(schema, "has version %d, and needs a build that knows at least version %d, but this one knows only %d: "+
 			"upgrade outbox-relay", c.Version, c.OldestRelay, Version())
 	case c.Version < Version():
-		return 0, refuse(schema, "has version %d, this build wants %d: run `outbox-relay migrate`", c.Version, Version())
+		return 0, refuse(schema, "has version %d, this build wants %d: run `outbox-relay migrate` (with the same --schema)", c.Version, Version())
 	case c.needsRepair(schema):
-		return 0, refuse(schema, "was copied or renamed, and its functions still name schema %s: run `outbox-relay migrate`", *c.NameInFunctions)
+		return 0, refuse(schema, "was copied or renamed, and its functions still name schema %s: run `outbox-relay migrate` (with the same --schema)",
+			*c.NameInFunctions)
 	default:
 		return c.Version, nil
 	}

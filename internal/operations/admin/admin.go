@@ -78,5 +78,5 @@ func (o *Outbox) explainPrivilege(ctx context.Context, err error) error {
 	// err is not wrapped, so that a caller does not add a second remedy.
 	return fmt.Errorf("%s: this needs the privileges of operators, which reach all outboxes. If %s is no tenant: grant outbox_operator to %[2]s. "+
 		"If it has that role already, the outbox lacks its grants: as the schema's owner run the SQL that `outbox-relay migrate --grants` prints, "+
-		"for a tenant's outbox with --tenant NAME", err.Error(), role)
+		"with the same --schema, and for a tenant's outbox with --tenant NAME", err.Error(), role)
 }

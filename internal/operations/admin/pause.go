@@ -51,7 +51,7 @@ func (p *Pause) ResumeCommand() string {
 	case plainName.MatchString(*p.EventType):
 		return "outbox-relay resume --event-type=" + *p.EventType + " --reason WHY"
 	case !strings.ContainsFunc(*p.EventType, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return "outbox-relay resume --event-type=" + quoteForShell(*p.EventType) + " --reason WHY"
+		return "outbox-relay resume --event-type=" + setup.QuoteForShell(*p.EventType) + " --reason WHY"
 	}
 	return "outbox-relay resume --event-type=TYPE --reason WHY"
 }

@@ -142,7 +142,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	whatNext, remedies := d.nextStep()
 	d.WhatNext, d.Remedies, d.Delay = whatNext, []setup.Remedy{}, d.measureDelay()
 	for _, r := range remedies {
-		d.Remedies = append(d.Remedies, setup.Remedy{Text: r.Text, Command: AddOutboxFlag(r.Command, o.Name)})
+		d.Remedies = append(d.Remedies, setup.Remedy{Text: r.Text, Command: setup.AddOutboxFlag(r.Command, o.Name, o.schema)})
 	}
 	return &d, nil
 }

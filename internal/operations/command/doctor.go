@@ -84,7 +84,7 @@ func (c *DoctorCommand) examineOutboxes(ctx context.Context) (findings []setup.F
 		if o.err != nil {
 			results[i] = []setup.Finding{doctor.FromError(doctor.DatabaseCheck, o.err)}
 		}
-		findings = append(findings, doctor.ForOutbox(o.name, results[i])...)
+		findings = append(findings, doctor.ForOutbox(o.name, o.schema, results[i])...)
 	}
 	for _, e := range c.ChosenEntries {
 		if !slices.ContainsFunc(outboxes, func(o *outbox) bool { return o.entry.Name == e.Name }) {
@@ -119,7 +119,7 @@ func (c *DoctorCommand) examineBrokers(ctx context.Context) []setup.Finding {
 			name = e.OutboxName(e.Schema)
 		}
 		checks.Go(func() error {
-			findings[i] = doctor.ForOutbox(name, slices.Clone(shared()))
+			findings[i] = doctor.ForOutbox(name, e.Schema, slices.Clone(shared()))
 			return nil
 		})
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // noOutboxText is the output of a command if the patterns match nothing.
@@ -25,7 +25,7 @@ func formatEventCount(n int64) string { return english.Plural(int(n), "event", "
 
 // suggest returns the beginning of a command line that runs a command on this outbox.
 func (o *outbox) suggest(command string) string {
-	return admin.AddOutboxFlag("outbox-relay "+command, o.name)
+	return setup.AddOutboxFlag("outbox-relay "+command, o.name, o.schema)
 }
 
 // label returns "NAME: " if the outbox is one of many, and otherwise nothing.

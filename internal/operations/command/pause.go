@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // PauseCommand pauses an event type or the whole outbox.
@@ -46,7 +47,7 @@ func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
 		}
 		text := change.Describe(result) + "\n"
 		if !c.IsMany || action == "resume" && len(result.Pauses) > 0 { // of many outboxes, only those that are still paused
-			text += formatPauses(result.Pauses, o.name)
+			text += formatPauses(result.Pauses, o)
 		}
 		p.printResult(o, text)
 		return &result, nil
@@ -55,13 +56,13 @@ func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
 }
 
 // formatPauses returns lines that describe the pauses, and say how to end each.
-func formatPauses(pauses []admin.Pause, outboxName string) string {
+func formatPauses(pauses []admin.Pause, o *outbox) string {
 	if len(pauses) == 0 {
 		return "nothing is paused\n"
 	}
 	text := "these pauses apply:\n"
 	for _, p := range pauses {
-		text += fmt.Sprintf("  %s\n    to end it: %s\n", p.Describe(), admin.AddOutboxFlag(p.ResumeCommand(), outboxName))
+		text += fmt.Sprintf("  %s\n    to end it: %s\n", p.Describe(), setup.AddOutboxFlag(p.ResumeCommand(), o.name, o.schema))
 	}
 	return text
 }

@@ -37,7 +37,8 @@ type outboxStatus struct {
 	Status *doctor.Status `json:"status"` // null if the outbox can't be read
 }
 
-// Run prints all about a single outbox, or a line for each of many, the worst first. It returns an error if an outbox can't be read.
+// Run prints all about a single outbox, or a line for each of many, the worst first. It returns an error if an outbox can't be read, but
+// not if it has problems.
 func (c *StatusCommand) Run(ctx context.Context, env *Env) error {
 	outboxes, err := c.findOutboxes(ctx)
 	if err != nil {
@@ -104,7 +105,7 @@ func printOutboxes(w io.Writer, outboxes []outboxStatus) error {
 	if more := len(outboxes) - maxStatusRows; more > 0 {
 		fmt.Fprintf(t, "and %d more, %d with problems; --output json lists all\n", more, max(withProblems-maxStatusRows, 0))
 	}
-	fmt.Fprintln(t, "\nto see all about one of them:", admin.AddOutboxFlag("outbox-relay status", outboxes[0].Name))
+	fmt.Fprintln(t, "\nto see all about one of them:", setup.AddOutboxFlag("outbox-relay status", outboxes[0].Name, outboxes[0].Schema))
 	return t.Flush()
 }
 

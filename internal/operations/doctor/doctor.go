@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -128,11 +127,13 @@ func (c *checker) qualified(name string) string {
 	return pgx.Identifier{c.opts.Schema, name}.Sanitize()
 }
 
-// ForOutbox adds the name of one of many outboxes to findings, and to their commands. It returns findings. name may be empty.
-func ForOutbox(name string, findings []setup.Finding) []setup.Finding {
+// ForOutbox adds the name of an outbox to findings, and makes their commands work on it. name is empty unless the outbox is one of many. It
+// returns findings.
+func ForOutbox(name, schema string, findings []setup.Finding) []setup.Finding {
 	for i := range findings {
 		f := &findings[i]
-		f.Outbox, f.Remedy.Command = name, admin.AddOutboxFlag(f.Remedy.Command, name)
+		f.Outbox = name
+		f.Remedy.Command = setup.AddOutboxFlag(f.Remedy.Command, name, schema)
 	}
 	return findings
 }

@@ -66,4 +66,4 @@ func (c *checker) checkPrivileges(ctx context.Context, check string) error {
 // grantRemedy is the remedy if the current role lacks a privilege. It names no statement, because that depends on who the role is.
 var grantRemedy = advise("if the role is meant to use this outbox, make it a member of the role for its task (docs/setup.md); a tenant gets only " +
 	"outbox_writer_TENANT and outbox_consumer_TENANT of its own outbox. If it is a member already: as the schema's owner run the SQL that " +
-	"`outbox-relay migrate --grants` prints, for a tenant's outbox with --tenant NAME")
+	"`outbox-relay migrate --grants` prints, with the same --schema, and for a tenant's outbox with --tenant NAME")

@@ -55,7 +55,7 @@ func ReadStatus(ctx context.Context, db sql.Database, schema, name string) (*Sta
 	}
 	found = slices.DeleteFunc(append(found, ofStatus...), func(f setup.Finding) bool { return f.Level == setup.OK })
 	SortWorstFirst(found)
-	return &Status{status, ForOutbox(name, found)}, nil
+	return &Status{status, ForOutbox(name, schema, found)}, nil
 }
 
 // SortWorstFirst sorts findings by their level.

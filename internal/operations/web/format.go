@@ -10,6 +10,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // functions contains the Go functions that the HTML templates can call, by their names in the templates. A template may pass a pointer
@@ -20,7 +21,7 @@ var functions = template.FuncMap{
 	"changeURL": changeURL,
 	"count":     func(n any, one, many string) string { return english.Plural(int(reflect.ValueOf(n).Int()), one, many) },
 	"eventsURL": eventsURL,
-	"forOutbox": admin.AddOutboxFlag,
+	"forOutbox": setup.AddOutboxFlag,
 	"lag":       admin.ToRoundedDuration,
 	"link":      func(check string) *link { return links[check] },
 	"number":    func(n any) string { return humanize.Comma(reflect.ValueOf(n).Int()) },
