@@ -56,6 +56,7 @@ type Table interface {
 	ScanDuration() time.Duration
 
 	Prune(ctx context.Context) (result scanner.PruneResult, wait time.Duration, err error)
+	CountBacklog(ctx context.Context) (int, error)
 	SaveReport(ctx context.Context, report event.Report) error
 }
 
@@ -151,8 +152,8 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	graceCtx, cancel := withGrace(ctx, d.opts.Grace)
 	defer cancel()
 	var reports sync.WaitGroup
-	defer reports.Wait()
 	reports.Go(func() { d.saveReports(ctx) })
+	reports.Go(func() { d.countBacklog(ctx) })
 	defer d.eventLog.FlushAll()
 
 	reason := ReasonStart
@@ -173,6 +174,8 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 			d.outage.wait(ctx, err)
 		}
 	}
+	reports.Wait()
+	d.saveLastReport(graceCtx)
 	return unmarked
 }
 

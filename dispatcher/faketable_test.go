@@ -257,6 +257,17 @@ func (*fakeSession) Prune(context.Context) (scanner.PruneResult, time.Duration, 
 	return scanner.PruneResult{}, time.Hour, nil
 }
 
+func (s *fakeSession) CountBacklog(context.Context) (events int, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, row := range s.rows {
+		if isUnpublished(row) {
+			events++
+		}
+	}
+	return events, nil
+}
+
 func (s *fakeSession) SaveReport(_ context.Context, report event.Report) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -78,6 +78,9 @@ func (t *term) recordFailure(f *flight) {
 	} else if f.outcome.Verdict == event.ClosedChannel { // the error names the exchange, and there may be thousands of wrong names
 		cause.Detail = strconv.Itoa(mark.Code)
 	}
+	if mark.Status != event.Pending || mark.WaitsFor == scanner.ForDestination { // the others were only handed back
+		t.stats.AddFailure()
+	}
 	if mark.Outcome != takenOver {
 		t.opts.Metrics.PublishFailures.WithLabelValues(mark.Outcome).Inc()
 	}

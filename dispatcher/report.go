@@ -15,6 +15,9 @@ const (
 	idleReportInterval = time.Hour
 )
 
+// lastReportTimeout is the longest time by which the last report delays a stop.
+const lastReportTimeout = 2 * time.Second
+
 // saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
 // start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
 func (d *Dispatcher) saveReports(ctx context.Context) {
@@ -27,7 +30,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)
 		isSame := report.Events == saved.Events && report.ListenerConnected == saved.ListenerConnected &&
 			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications &&
-			report.NotificationsFail == saved.NotificationsFail
+			report.NotificationsFail == saved.NotificationsFail && lastMinute(&report) == lastMinute(&saved)
 		if isSame && time.Since(savedAt) < idleReportInterval || d.outage.err() != nil {
 			continue
 		}
@@ -38,6 +41,27 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		} else if ctx.Err() == nil && failureLog.Allow() {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
 		}
+	}
+}
+
+// lastMinute returns the last minute in which the report has counted something, or the zero value.
+func lastMinute(report *event.Report) event.MinuteStats {
+	if len(report.History) == 0 {
+		return event.MinuteStats{}
+	}
+	return report.History[len(report.History)-1]
+}
+
+// saveLastReport saves the counts of the last minutes when the relay stops, so that they outlast it. They are not worth a delay or a warning.
+func (d *Dispatcher) saveLastReport(ctx context.Context) {
+	report := d.Report()
+	if len(report.History) == 0 || d.outage.err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastReportTimeout)
+	defer cancel()
+	if err := d.table.SaveReport(ctx, report); err != nil {
+		d.opts.Logger.Debug("last report not saved", "error", err)
 	}
 }
 

@@ -17,18 +17,35 @@ type Report struct {
 	MissedNotifications int64            `json:"missed_notifications"`      // number of events whose notification was lost
 	NotificationsFail   bool             `json:"notifications_are_missing"` // whether a notification was lost, and none has arrived since
 	FoundByReason       map[string]int64 `json:"found"`                     // number of events, by the reason for polling the table, such as notify or scan
-	// History contains the last 60 minutes, the oldest first. The last one is the current minute, which is not over yet.
+	// History contains those of the last 60 minutes in which something was counted, the oldest first.
 	History []MinuteStats `json:"history"`
+	// Hours divides the counts of the period, so that readers can leave out those that have become older than a day. Older relays lack it.
+	Hours []HourStats `json:"hours"`
+	// Run is a random text that tells the runs of a relay apart, which may have the same name. Older relays lack it.
+	Run string `json:"run"`
 
 	// Routing is nil in the report of an older relay.
 	Routing *Routing `json:"routing,omitempty"`
 }
 
-// MinuteStats summarizes the events that a relay published in one minute. The lag of an event is the time from when it could first be sent
+// HourStats contains the counts of one hour.
+type HourStats struct {
+	AgeSeconds          float64 `json:"age_seconds"` // time from the beginning of the hour until the report
+	Published           int64   `json:"published"`
+	FoundByScan         int64   `json:"found_by_scan"`        // number of published events that a scan has found
+	MissedNotifications int64   `json:"missed_notifications"` // number of events whose notification was lost
+}
+
+// MaxBacklog is the number of events at which relays stop counting the backlog.
+const MaxBacklog = 100_000
+
+// MinuteStats summarizes the work of a relay in one minute. The lag of an event is the time from when it could first be sent
 // until RabbitMQ confirmed it.
 type MinuteStats struct {
 	At               time.Time `json:"at"` // when the minute began, by the relay's clock
 	Published        int       `json:"published"`
 	MedianLagSeconds float64   `json:"median_lag_seconds"` // 0 if no event was published
 	MaxLagSeconds    float64   `json:"max_lag_seconds"`
+	Failures         int       `json:"failures"` // number of attempts that failed, or that a queue rejected or did not confirm
+	Backlog          int       `json:"backlog"`  // number of events that were due or FAILED, at one moment; at most MaxBacklog
 }

@@ -82,7 +82,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	relay := o.relay().ready()
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
-		return regexp.MustCompile(`(?s)published none.*\n5s \(now\) +5s +34 +0 of 0\n.*\nKeep 5s`).MatchString(said)
+		return regexp.MustCompile(`(?s)published none.*\n5s \(now\) +5s +35\n.*\nKeep 5s`).MatchString(said)
 	})
 	relay.stop()
 }

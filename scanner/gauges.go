@@ -32,3 +32,12 @@ func (s *Scanner) ReadGauges(ctx context.Context) (Gauges, error) {
 	}
 	return rows[0], nil
 }
+
+// CountBacklog returns the number of events that are due or FAILED, but at most event.MaxBacklog.
+func (s *Scanner) CountBacklog(ctx context.Context) (int, error) {
+	rows, err := queryAll(ctx, s.query, pgx.RowTo[int], s.statements.CountBacklog, pgx.StrictNamedArgs{"max_counted": event.MaxBacklog})
+	if err != nil {
+		return 0, fmt.Errorf("counting the backlog: %w", err)
+	}
+	return rows[0], nil
+}

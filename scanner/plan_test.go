@@ -83,6 +83,7 @@ var wantedIndexes = map[string]string{
 	"Mark":          "pkey pkey",
 	"MarkPublished": "pkey",
 	"Scan":          "due new parked",
+	"CountBacklog":  "due new parked",
 	"FindParked":    "by_key parked",
 	"FindPrunable":  "finished",
 	"Prune":         "pkey",

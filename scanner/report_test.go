@@ -39,3 +39,36 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+func TestReportOfAnEarlierRunWithTheSameNameIsKeptIfItHasCounts(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	for _, report := range []event.Report{
+		{Run: "a", Events: 1}, {Run: "a", Events: 2}, {Run: "b", History: []event.MinuteStats{}}, {Run: "c", Events: 3}, {Run: "c", Events: 4},
+	} {
+		if err := s.SaveReport(t.Context(), report); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const query = "select string_agg(concat(report->>'run', report->>'events'), ' ' order by reported_at) from outbox.relays"
+	var kept string
+	if err := table.pool.QueryRow(t.Context(), query).Scan(&kept); err != nil || kept != "a2 c4" {
+		t.Errorf("the table has the reports %q, want a2 c4: %v", kept, err)
+	}
+}
+
+func TestBacklogIsWhatRelaysStillHaveToPublish(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	const later = "now() + interval '1 hour'"
+	table.insert(1)
+	table.insert(2, "bulk", "true")
+	table.insert(4, "waits_for", "'key'", "waits_on", "'k'", "ordering_key", "'k'", "holds_key", "true")
+	table.insert(8, "status", "'FAILED'", "waits_for", "'time'", "available_at", later)
+	table.insert(16, "available_at", later)
+	table.insert(32, "status", "'DEAD'", "waits_for", "'operator'")
+	if n, err := table.scanner(defaults()).CountBacklog(t.Context()); err != nil || n != 15 {
+		t.Errorf("the backlog is %d, want 15: %v", n, err)
+	}
+}

@@ -25,6 +25,7 @@ type Statements struct {
 	FindPrunable   string
 	Gauges         string
 	SaveReport     string
+	CountBacklog   string
 }
 
 // ForRelay returns the Statements for a schema.
@@ -77,6 +78,7 @@ type OperatorStatements struct {
 	ListAudit          string
 	Status             string
 	Relays             string
+	RecentReports      string
 }
 
 // ForOperators returns the OperatorStatements for a schema.

@@ -23,6 +23,13 @@ const (
 	maxRelayConnections = 11
 )
 
+// The names of the checks whose problems make events wait for the scan.
+const (
+	TriggerCheck           = "notify trigger"
+	NotificationQueueCheck = "notification queue"
+	NumberingCheck         = "sequence"
+)
+
 // Restore is the remedy for a function, trigger or index that is missing or was altered.
 var Restore = Remedy{Text: "create it again as in the migrations; to print them", Command: "outbox-relay migrate --print"}
 
@@ -113,7 +120,7 @@ func (s *setupRow) checkTable(schema string) Finding {
 // checkSequence checks that sessions do not cache numbers of the sequence. If they did, events would not be numbered in the order of their
 // inserts.
 func (s *setupRow) checkSequence(schema string) Finding {
-	f := Finding{Check: "sequence", Level: OK, Text: "numbers events in the order of their inserts"}
+	f := Finding{Check: NumberingCheck, Level: OK, Text: "numbers events in the order of their inserts"}
 	if s.SequenceCache != nil && *s.SequenceCache > 1 {
 		f.warn(fmt.Sprintf("each session takes %d numbers at a time: events with an old number wait for the scan", *s.SequenceCache),
 			Remedy{Text: "for new sessions", Statement: "alter sequence " + qualified(schema, "events_sequence_seq") + " cache 1"})
@@ -128,7 +135,7 @@ func (s *setupRow) checkSequence(schema string) Finding {
 // checkTrigger checks the trigger that notifies relays of new events.
 func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 	const name = "events_notify"
-	f := Finding{Check: "notify trigger", Level: OK, Text: "trigger " + name + " exists and is enabled"}
+	f := Finding{Check: TriggerCheck, Level: OK, Text: "trigger " + name + " exists and is enabled"}
 	requiredParts := []string{"AFTER INSERT", "INITIALLY DEFERRED", "notify_relays()"} // of s.TriggerDefinition
 	switch {
 	case s.TriggerDefinition == "":
@@ -158,7 +165,7 @@ func (s *setupRow) checkTrigger(schema string, relaysListen bool) Finding {
 
 // checkNotificationQueue checks whether PostgreSQL's notification queue fills up.
 func (s *setupRow) checkNotificationQueue() Finding {
-	f := Finding{Check: "notification queue", Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.QueueUsage)}
+	f := Finding{Check: NotificationQueueCheck, Level: OK, Text: fmt.Sprintf("%.1f %% full", 100*s.QueueUsage)}
 	if s.QueueUsage < queueWarningUsage {
 		return f
 	}

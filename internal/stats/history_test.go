@@ -17,14 +17,11 @@ func TestHistoryHasTheLastHourMinuteByMinute(t *testing.T) {
 		check := func(want ...event.MinuteStats) {
 			t.Helper()
 			got := minutes(s)
-			last := time.Now().UTC().Truncate(time.Minute)
-			for i, m := range got {
-				if at := last.Add(time.Duration(i-len(got)+1) * time.Minute); m.At != at {
-					t.Errorf("minute %d of %d is %s, want %s", i, len(got), m.At, at)
-				}
-			}
 			if len(got) < len(want) {
 				t.Fatalf("%+v", got)
+			}
+			if len(got) > 0 && got[len(got)-1].At != time.Now().UTC().Truncate(time.Minute) {
+				t.Errorf("the last minute is not the current one: %+v", got)
 			}
 			for i, m := range got[len(got)-len(want):] {
 				w := want[i]
@@ -34,14 +31,14 @@ func TestHistoryHasTheLastHourMinuteByMinute(t *testing.T) {
 				}
 			}
 		}
-		check(event.MinuteStats{})
+		check()
 		publish(time.Millisecond, 2*time.Millisecond, time.Second)
 		check(event.MinuteStats{Published: 3, MedianLagSeconds: 0.002, MaxLagSeconds: 1})
 		time.Sleep(30 * time.Second)
 		publish(time.Millisecond)
 		time.Sleep(2 * time.Minute)
 		publish(time.Hour)
-		check(event.MinuteStats{Published: 4, MedianLagSeconds: 0.001, MaxLagSeconds: 1}, event.MinuteStats{},
+		check(event.MinuteStats{Published: 4, MedianLagSeconds: 0.001, MaxLagSeconds: 1},
 			event.MinuteStats{Published: 1, MedianLagSeconds: 3600, MaxLagSeconds: 3600})
 		for range 200 {
 			time.Sleep(time.Minute)
@@ -53,9 +50,8 @@ func TestHistoryHasTheLastHourMinuteByMinute(t *testing.T) {
 			t.Errorf("%d minutes, want %d", n, historyLength)
 		}
 		time.Sleep(24 * time.Hour)
-		check(make([]event.MinuteStats, historyLength)...)
-		if n := len(minutes(s)); n != historyLength {
-			t.Errorf("%d minutes after a day, want %d", n, historyLength)
+		if n := len(minutes(s)); n != 0 {
+			t.Errorf("%d minutes after a day without events", n)
 		}
 	})
 }

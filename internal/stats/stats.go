@@ -3,17 +3,20 @@
 package stats
 
 import (
+	"crypto/rand"
 	"sync"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
 
-// maxHours is the number of past hours that Stats covers, in addition to the current hour.
-const maxHours = 24
+// maxHourAge is the time after its beginning for which an hour counts. So the counts cover at least the last 24 hours.
+const maxHourAge = 25 * time.Hour
 
 // Stats counts events for the last 24 hours, and for each minute of the last hour. Any goroutine may call its methods.
 type Stats struct {
+	run string // see event.Report
+
 	mu                sync.Mutex
 	hours             []*counts // counts of each hour, the oldest first; the last element is the current hour
 	history           history   // counts of each minute of the last hour
@@ -28,7 +31,7 @@ type counts struct {
 }
 
 // New returns a Stats without events.
-func New() *Stats { return &Stats{hours: []*counts{newCounts(time.Now())}} }
+func New() *Stats { return &Stats{run: rand.Text(), hours: []*counts{newCounts(time.Now())}} }
 
 func newCounts(began time.Time) *counts {
 	return &counts{began: began, published: map[string]int64{}}
@@ -44,10 +47,21 @@ func (s *Stats) AddPublished(reason string, lags []time.Duration) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.currentHour(now).published[reason] += int64(len(lags))
-	minute := s.history.at(now)
-	for _, lag := range lags {
-		minute.add(lag)
-	}
+	s.history.addPublished(now, lags)
+}
+
+// AddFailure counts an attempt that has failed now.
+func (s *Stats) AddFailure() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.history.at(time.Now()).Failures++
+}
+
+// AddBacklog records the number of events that wait to be published now.
+func (s *Stats) AddBacklog(events int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.history.at(time.Now()).Backlog = events
 }
 
 // AddMissedNotifications counts events that a scan found because their notification was lost. It reports whether these are the first
@@ -56,7 +70,8 @@ func (s *Stats) AddMissedNotifications(events int) (isFirst bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.currentHour(time.Now()).missedNotifications += int64(events)
-	isFirst, s.notificationsFail = !s.notificationsFail, true
+	isFirst = !s.notificationsFail
+	s.notificationsFail = true
 	return isFirst
 }
 
@@ -64,7 +79,8 @@ func (s *Stats) AddMissedNotifications(events int) (isFirst bool) {
 func (s *Stats) AddNotification() (isFirst bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	isFirst, s.notificationsFail = s.notificationsFail, false
+	isFirst = s.notificationsFail
+	s.notificationsFail = false
 	return isFirst
 }
 
@@ -74,7 +90,7 @@ func (s *Stats) currentHour(now time.Time) *counts {
 	if now.Sub(s.hours[len(s.hours)-1].began) >= time.Hour {
 		s.hours = append(s.hours, newCounts(now))
 	}
-	for now.Sub(s.hours[0].began) > (maxHours+1)*time.Hour {
+	for now.Sub(s.hours[0].began) > maxHourAge {
 		s.hours = s.hours[1:]
 	}
 	return s.hours[len(s.hours)-1]
@@ -86,14 +102,21 @@ func (s *Stats) AddToReport(report *event.Report) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.currentHour(now) // deletes old hours
-	report.PeriodSeconds, report.FoundByReason = now.Sub(s.hours[0].began).Seconds(), map[string]int64{}
+	report.Run = s.run
+	report.PeriodSeconds = now.Sub(s.hours[0].began).Seconds()
+	report.FoundByReason = map[string]int64{}
 	for _, hour := range s.hours {
-		report.MissedNotifications += hour.missedNotifications
+		sum := event.HourStats{
+			AgeSeconds: now.Sub(hour.began).Seconds(), FoundByScan: hour.published["scan"], MissedNotifications: hour.missedNotifications,
+		}
 		for reason, events := range hour.published {
-			report.Events += events
+			sum.Published += events
 			report.FoundByReason[reason] += events
 		}
+		report.Events += sum.Published
+		report.MissedNotifications += sum.MissedNotifications
+		report.Hours = append(report.Hours, sum)
 	}
 	report.NotificationsFail = report.MissedNotifications > 0 && s.notificationsFail
-	report.History = s.history.minutes(now)
+	report.History = s.history.lastHour(now)
 }

@@ -3,6 +3,13 @@
 --   @report   the report, as JSON
 with deleted as (
   delete from {{.schema}}.relays where reported_at < now() - interval '7 days' and instance <> @relay::text
+), kept as (
+  -- A relay can have the same name after a restart, as in a container. The report of the earlier run is then kept under another name,
+  -- because its counts are still needed (recent_reports.sql).
+  insert into {{.schema}}.relays (instance, reported_at, report)
+  select instance || ', run ' || coalesce(report->>'run', reported_at::text), reported_at, report from {{.schema}}.relays
+  where instance = @relay::text and report->'run' is distinct from @report::jsonb->'run' and {{template "has_counts.sql"}}
+  on conflict do nothing
 )
 insert into {{.schema}}.relays (instance, report) values (@relay::text, @report::jsonb)
 on conflict (instance) do update set reported_at = clock_timestamp(), report = excluded.report

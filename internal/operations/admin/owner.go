@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/outbox-relay/outbox-relay/internal/stats"
 )
 
 // Owner is the one relay that sends the events of an outbox. Other relays stand by.
@@ -17,7 +15,7 @@ type Owner struct {
 	OverdueSeconds float64   `json:"heartbeat_overdue_seconds"` // by how much its heartbeat is overdue; 0 if it is on time
 }
 
-// readOwner sets s.Owner, s.Tuning, and IsOwner in s.Relays.
+// readOwner sets s.Owner, and IsOwner in s.Relays.
 func (s *Status) readOwner(ctx context.Context, o *Outbox) error {
 	if s.IsHotStandby {
 		return nil
@@ -31,10 +29,7 @@ func (s *Status) readOwner(ctx context.Context, o *Outbox) error {
 	}
 	s.Owner = owners[0]
 	for i := range s.Relays {
-		r := &s.Relays[i]
-		if r.IsOwner = r.Name == s.Owner.Name; r.IsOwner && r.Report != nil {
-			s.Tuning = stats.Tune(r.Report)
-		}
+		s.Relays[i].IsOwner = s.Relays[i].Name == s.Owner.Name
 	}
 	return nil
 }

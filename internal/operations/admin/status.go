@@ -44,6 +44,9 @@ type Status struct {
 	Pauses       []Pause          `json:"pauses"`
 	// Tuning compares the owner's scan interval with others. It is null until the owner has saved a report, a second after its start.
 	Tuning *stats.Tuning `json:"tuning"`
+	// History contains the minutes that relays have reported in the last hour, also relays that have ended since. It is not sorted, and
+	// has an element for each relay and minute.
+	History []event.MinuteStats `json:"-"`
 	// PausedEvents are due, and wait for the end of a pause. BulkEvents are due, and give way to live events.
 	// Each is counted up to maxCountedEvents.
 	PausedEvents int64 `json:"paused_events"`
@@ -143,7 +146,10 @@ func (o *Outbox) readStatus(ctx context.Context) (*Status, error) {
 	if status.Relays, err = ConnectedRelays(ctx, o.db, o.schema); err != nil {
 		return nil, err
 	}
-	return status, status.readOwner(ctx, o)
+	if err := status.readOwner(ctx, o); err != nil {
+		return nil, err
+	}
+	return status, status.readRecentReports(ctx, o)
 }
 
 // readCounts returns a status without the relays and the owner.

@@ -61,13 +61,13 @@ func printTuning(w io.Writer, tuning *stats.Tuning) {
 	if tuning == nil {
 		return
 	}
-	fmt.Fprint(w, "\n--scan-interval\tworst delay after a lost notification\tstatements a minute when idle\tevents that had to wait\n")
+	fmt.Fprint(w, "\n--scan-interval\tworst delay after a lost notification\tstatements a minute when idle\n")
 	for _, i := range tuning.Intervals {
-		interval, mark, waited := admin.ToRoundedDuration(i.Seconds), "", "about as many"
+		mark := ""
 		if i.IsPresent {
-			mark, waited = " (now)", fmt.Sprintf("%d of %d", tuning.Waited, tuning.Events)
+			mark = " (now)"
 		}
-		fmt.Fprintf(w, "%s%s\t%[1]s\t%[3]d\t%s\n", interval, mark, i.IdleStatements, waited)
+		fmt.Fprintf(w, "%s%s\t%[1]s\t%[3]d\n", admin.ToRoundedDuration(i.Seconds), mark, i.IdleStatements)
 	}
-	fmt.Fprintln(w, tuning.Advice)
+	fmt.Fprintln(w, strings.ReplaceAll(tuning.Advice, ". ", ".\n")) // a line for each sentence
 }

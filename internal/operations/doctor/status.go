@@ -55,6 +55,7 @@ func ReadStatus(ctx context.Context, db sql.Database, schema, name string) (*Sta
 	}
 	found = slices.DeleteFunc(append(found, ofStatus...), func(f setup.Finding) bool { return f.Level == setup.OK })
 	SortWorstFirst(found)
+	putNotificationFaultFirst(status.Tuning, found)
 	return &Status{status, ForOutbox(name, schema, found)}, nil
 }
 

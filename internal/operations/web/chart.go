@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
 // chart is the data for two bar charts of the last hour: the number of events published in each minute, and their lag.
@@ -14,24 +13,19 @@ type chart struct {
 	Scale   [3]int                // labels for the number of events, from the top down
 }
 
-// newChart returns a chart of the hour before now from the reports of the relays. It returns nil if no event was published. If the owner
-// has changed within a minute, the chart shows the sum of the events, and the higher lags.
-func newChart(relays []admin.ConnectedRelay, now time.Time) *chart {
+// newChart returns a chart of the hour before now from the minutes that relays have reported. It returns nil if no event was published. If
+// the owner has changed within a minute, the chart shows the sum of the events, and the higher lags.
+func newChart(history []event.MinuteStats, now time.Time) *chart {
 	c, most := &chart{}, 0
-	for _, relay := range relays {
-		if relay.Report == nil {
+	for _, m := range history {
+		age := int(now.Truncate(time.Minute).Sub(m.At.Truncate(time.Minute)) / time.Minute)
+		if age < 0 || age >= len(c.Minutes) {
 			continue
 		}
-		for _, m := range relay.Report.History {
-			age := int(now.Truncate(time.Minute).Sub(m.At.Truncate(time.Minute)) / time.Minute)
-			if age < 0 || age >= len(c.Minutes) {
-				continue
-			}
-			sum := &c.Minutes[len(c.Minutes)-1-age]
-			sum.At, sum.Published = m.At, sum.Published+m.Published
-			sum.MedianLagSeconds, sum.MaxLagSeconds = max(sum.MedianLagSeconds, m.MedianLagSeconds), max(sum.MaxLagSeconds, m.MaxLagSeconds)
-			most = max(most, sum.Published)
-		}
+		sum := &c.Minutes[len(c.Minutes)-1-age]
+		sum.At, sum.Published = m.At, sum.Published+m.Published
+		sum.MedianLagSeconds, sum.MaxLagSeconds = max(sum.MedianLagSeconds, m.MedianLagSeconds), max(sum.MaxLagSeconds, m.MaxLagSeconds)
+		most = max(most, sum.Published)
 	}
 	if most == 0 {
 		return nil

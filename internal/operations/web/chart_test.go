@@ -6,23 +6,19 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
-	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
 func TestChart(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 5, 4, 13, 30, 30, 0, time.UTC)
-	relay := func(minutes ...event.MinuteStats) admin.ConnectedRelay {
-		return admin.ConnectedRelay{Report: &event.Report{History: minutes}}
-	}
-	if c := newChart([]admin.ConnectedRelay{{}, relay(event.MinuteStats{At: now})}, now); c != nil {
+	if c := newChart([]event.MinuteStats{{At: now}}, now); c != nil {
 		t.Errorf("a chart without events: %+v", c)
 	}
-	c := newChart([]admin.ConnectedRelay{
-		relay(event.MinuteStats{At: now.Add(-2 * time.Hour), Published: 1000, MaxLagSeconds: 99},
-			event.MinuteStats{At: now.Add(-59 * time.Minute), Published: 10, MedianLagSeconds: 0.002, MaxLagSeconds: 8}),
-		relay(event.MinuteStats{At: now.Add(-time.Minute), Published: 30, MedianLagSeconds: 0.004, MaxLagSeconds: 0.01}),
-		relay(event.MinuteStats{At: now.Add(-time.Minute), Published: 10, MedianLagSeconds: 1, MaxLagSeconds: 2}),
+	c := newChart([]event.MinuteStats{
+		{At: now.Add(-2 * time.Hour), Published: 1000, MaxLagSeconds: 99},
+		{At: now.Add(-59 * time.Minute), Published: 10, MedianLagSeconds: 0.002, MaxLagSeconds: 8},
+		{At: now.Add(-time.Minute), Published: 30, MedianLagSeconds: 0.004, MaxLagSeconds: 0.01},
+		{At: now.Add(-time.Minute), Published: 10, MedianLagSeconds: 1, MaxLagSeconds: 2},
 	}, now)
 	first, last := c.Minutes[0], c.Minutes[58]
 	if c.Scale != [3]int{40, 20, 0} || first.Published != 10 || last.Published != 40 || last.MedianLagSeconds != 1 || last.MaxLagSeconds != 2 {
@@ -41,7 +37,7 @@ func TestChart(t *testing.T) {
 		}
 	}
 	for published, top := range map[int]int{1: 2, 9: 10, 101: 200, 67552: 80000} {
-		if c := newChart([]admin.ConnectedRelay{relay(event.MinuteStats{At: now, Published: published})}, now); c.Scale[0] != top {
+		if c := newChart([]event.MinuteStats{{At: now, Published: published}}, now); c.Scale[0] != top {
 			t.Errorf("the scale for %d events is %v", published, c.Scale)
 		}
 	}

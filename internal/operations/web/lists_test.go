@@ -99,7 +99,8 @@ func TestOverviewNamesTheOwner(t *testing.T) {
 	b := p.open("", nil).signIn(operatorToken)
 	b.get("")
 	b.want(200, "All is well", "Relay test/1 owns the outbox since <time>20", "test/1, the owner")
-	p.exec(`insert into outbox.relays (instance, report) values ('test/1', '{"scan_interval_seconds": 5, "events": 9, "missed_notifications": 2}')`)
+	p.exec(`insert into outbox.relays (instance, report) values ('test/1', '{"scan_interval_seconds": 5, "events": 9, "missed_notifications": 2,
+		"listener_connected": true}')`)
 	b.get("")
 	b.want(200, "5s (now)", "2 of 9", "Choose 1s")
 	p.exec("update outbox.owner set instance = 'test/2'")

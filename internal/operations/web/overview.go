@@ -56,7 +56,7 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if status, err := s.readStatus(ctx); err == nil {
-		data.Status, data.Chart = status.Status, newChart(status.Relays, time.Now())
+		data.Status, data.Chart = status.Status, newChart(status.History, time.Now())
 		data.Problems = append(data.Problems, status.Problems...)
 	} else if !has(doctor.DatabaseCheck) {
 		f := doctor.FromError(doctor.DatabaseCheck, err)
