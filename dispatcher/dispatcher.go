@@ -142,6 +142,9 @@ func (d *Dispatcher) SetScanInterval(interval time.Duration) {
 	chans.Signal(d.reportNow)
 }
 
+// ReportNow makes the relay save its report at once if that has changed.
+func (d *Dispatcher) ReportNow() { chans.Signal(d.reportNow) }
+
 // DatabaseError returns the last error of the database while the relay waits for it to recover, and nil while the database works.
 func (d *Dispatcher) DatabaseError() error { return d.outage.err() }
 

@@ -2,6 +2,7 @@ package dispatcher
 
 import (
 	"context"
+	"reflect"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -31,14 +32,17 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		isSame := report.Events == saved.Events && report.ListenerConnected == saved.ListenerConnected &&
 			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications &&
 			report.NotificationsFail == saved.NotificationsFail && lastMinute(&report) == lastMinute(&saved)
-		if isSame && time.Since(savedAt) < idleReportInterval || d.outage.err() != nil {
+		isDue := !isSame || time.Since(savedAt) >= idleReportInterval
+		isOutage := d.outage.err() != nil
+		// A new problem is worth an attempt even in an outage, which may concern only the table events.
+		if hasSameState(&report, &saved) && (!isDue || isOutage) {
 			continue
 		}
 		if err := d.table.SaveReport(ctx, report); err == nil {
 			saved = report
 			savedAt = time.Now()
 			failureLog.Reset()
-		} else if ctx.Err() == nil && failureLog.Allow() {
+		} else if ctx.Err() == nil && !isOutage && failureLog.Allow() {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
 		}
 	}
@@ -52,17 +56,29 @@ func lastMinute(report *event.Report) event.MinuteStats {
 	return report.History[len(report.History)-1]
 }
 
-// saveLastReport saves the counts of the last minutes when the relay stops, so that they outlast it. They are not worth a delay or a warning.
+// saveLastReport saves the counts of the last minutes when the relay stops, so that they outlast it. It also records that the relay was told
+// to stop, so that `outbox-relay status` does not take it for dead. Neither is worth a long delay or a warning.
 func (d *Dispatcher) saveLastReport(ctx context.Context) {
-	report := d.Report()
-	if len(report.History) == 0 || d.outage.err() != nil {
+	if d.outage.err() != nil {
 		return
+	}
+	report := d.Report()
+	if report.State != nil {
+		report.State.HasStopped = true
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastReportTimeout)
 	defer cancel()
 	if err := d.table.SaveReport(ctx, report); err != nil {
 		d.opts.Logger.Debug("last report not saved", "error", err)
 	}
+}
+
+// hasSameState reports whether two reports have the same settings and problems.
+func hasSameState(a, b *event.Report) bool {
+	if a.State == nil || b.State == nil {
+		return a.State == b.State
+	}
+	return a.State.Problems == b.State.Problems && reflect.DeepEqual(a.Routing, b.Routing)
 }
 
 // Report returns a report about the last 24 hours. It contains the number of published events for each Reason and for each minute of the

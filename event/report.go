@@ -24,8 +24,9 @@ type Report struct {
 	// Run is a random text that tells the runs of a relay apart, which may have the same name. Older relays lack it.
 	Run string `json:"run"`
 
-	// Routing is nil in the report of an older relay.
-	Routing *Routing `json:"routing,omitempty"`
+	// Routing and State are nil in the report of an older relay.
+	Routing *Routing    `json:"routing,omitempty"`
+	State   *RelayState `json:"state,omitempty"`
 }
 
 // HourStats contains the counts of one hour.

@@ -71,6 +71,7 @@ type Listener struct {
 	subscriptions map[string]*Subscription // by schema
 	roundTrip     time.Duration            // how long the last ping took to arrive; 0 if none has arrived
 	outage        throttle.Throttle
+	lastErr       error // why the last connection was lost, or the last attempt has failed
 
 	// The result of the last search for the counters. mu guards these fields, too.
 	countersFoundAt time.Time                // zero if the next check has to search again
@@ -102,6 +103,16 @@ func New(o Options) *Listener {
 func (l *Listener) Connected() bool {
 	_, connected := l.RoundTrip()
 	return connected
+}
+
+// Problem says why no notifications arrive. It returns "" if they do, or if the first attempt to connect has not failed yet.
+func (l *Listener) Problem() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, isDown := l.outage.Age(); !isDown {
+		return ""
+	}
+	return l.lastErr.Error()
 }
 
 // RoundTrip returns how long the last ping took to arrive, or 0 if none has arrived yet. A ping is a notification from the Listener to
@@ -183,6 +194,7 @@ func (l *Listener) handleError(ctx context.Context, err error) {
 		err = l.session.explainSilence()
 	}
 	l.session = nil
+	l.lastErr = err
 	l.logFailed(err)
 	l.signalConnectionChanged()
 }

@@ -13,8 +13,8 @@
 //
 // # Channels
 //
-// A Publisher has one connection with at most eight channels. If RabbitMQ denies a message, it closes the channel without saying which
-// message it was, and the confirms of the other messages are lost. So events that may be denied are kept apart from the others:
+// A Publisher has one connection with at most eight channels for events. If RabbitMQ denies a message, it closes the channel without saying
+// which message it was, and the confirms of the other messages are lost. So events that may be denied are kept apart from the others:
 //
 //   - Events for the configured exchange, and for exchanges that have confirmed an event, share the main channel.
 //   - Events for other exchanges, and the unconfirmed events of a closed main channel, are sent alone on a spare channel. Only an event
@@ -34,7 +34,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,6 +67,7 @@ type Options struct {
 	// .AggregateID, .ID, .Sequence and .Outbox, for example "{{.AggregateType}}.{{.EventType}}". "" means "{{.EventType}}".
 	RoutingKey     string
 	ConfirmTimeout time.Duration // how long RabbitMQ may take to confirm an event
+	ProbeInterval  time.Duration // time between two tests whether RabbitMQ would accept events (probe.go); 0 means no tests
 	Instance       string        // the name of the connection in RabbitMQ's management pages
 	Logger         *slog.Logger
 }
@@ -104,7 +107,10 @@ func (s State) ready() bool { return s.Connected && !s.Blocked }
 
 // Node says to which RabbitMQ a Publisher is connected, or last tried to connect. It contains no secret.
 type Node struct {
-	Vhost string
+	Vhost     string
+	Addresses []string // host and port of each URL
+	Cluster   string   // the name that RabbitMQ gave for its cluster; empty until the first connection
+	Refusal   string   // why RabbitMQ would refuse events for the configured exchange; empty if the last probe found no reason
 }
 
 // Await sends the events of one call of Publish that need a spare channel, waits for all outcomes, and returns them in the order of the
@@ -152,10 +158,16 @@ func (p *Publisher) Node() Node {
 	return p.node
 }
 
-func (p *Publisher) setNode(node Node) {
+// setEndpoint records that the Publisher tries to connect to ep, which is one of all.
+func (p *Publisher) setEndpoint(ep endpoint, all []endpoint) {
+	addresses := make([]string, len(all))
+	for i := range all {
+		addresses[i] = net.JoinHostPort(all[i].uri.Host, strconv.Itoa(all[i].uri.Port))
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.node = node
+	p.node.Vhost = ep.uri.Vhost
+	p.node.Addresses = addresses
 }
 
 // Ready returns a channel that is closed as soon as RabbitMQ is connected and does not block publishers.
@@ -176,6 +188,9 @@ func (p *Publisher) setState(s *session, state State) {
 		p.ready = make(chan struct{})
 	}
 	p.session, p.state = s, state
+	if s != nil {
+		p.node.Cluster, _ = s.conn.Properties["cluster_name"].(string)
+	}
 }
 
 // Destination returns the exchange and the routing key that an event is published with.

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -79,6 +80,15 @@ func CheckRoutingKey(text string) error {
 		return errors.New("an event has only EventType, AggregateType, AggregateID, ID, Sequence and Outbox")
 	}
 	return nil
+}
+
+// NormalizeRoutingKey returns the same text for templates that differ only in their spelling, such as {{.ID}} and {{ .ID }}.
+func NormalizeRoutingKey(text string) string {
+	t, err := template.New("routing key").Parse(cmp.Or(text, defaultRoutingKey))
+	if err != nil || t.Tree == nil {
+		return text
+	}
+	return t.Root.String()
 }
 
 // parseRoutingKey parses the template for routing keys, and returns a function that applies it to an event. The default template and fixed

@@ -58,7 +58,7 @@ func (p *Publisher) connect(ctx context.Context, prepare func(*session) error) (
 	}
 	for range endpoints {
 		ep := endpoints[p.nextEndpoint.Load()%int64(len(endpoints))]
-		p.setNode(Node{Vhost: ep.uri.Vhost})
+		p.setEndpoint(ep, endpoints)
 		s, err := p.dial(ctx, ep, prepare)
 		if err == nil {
 			return s, nil
@@ -77,6 +77,9 @@ func (p *Publisher) runSession(ctx context.Context, s *session) error {
 	defer s.close()
 	p.opts.Logger.Info("connected to RabbitMQ", "url", s.endpoint.redacted, "exchange", p.opts.Exchange)
 	p.setState(s, State{Connected: true})
+	if p.opts.ProbeInterval > 0 {
+		s.goroutines.Go(func() { p.probe(s) })
+	}
 	cause := p.watch(ctx, s)
 	p.setState(nil, State{Reason: errorText(cause)})
 	if ctx.Err() == nil {

@@ -87,12 +87,8 @@ func (o *outbox) state() OutboxState {
 	if s.problem != nil {
 		h.Database = s.problem.Error()
 	}
-	switch broker := o.broker.State(); {
-	case sql.IsPattern(o.schema): // its search needs only the database
-	case broker.Blocked:
-		h.Broker = "blocked: " + broker.Reason
-	case !broker.Connected:
-		h.Broker = broker.Reason
+	if !sql.IsPattern(o.schema) { // the search for schemas needs only the database
+		h.Broker = cmp.Or(o.brokerProblem(), "ok")
 	}
 	if e.db.listener == nil {
 		h.Listener = "off"

@@ -38,13 +38,17 @@ type outbox struct {
 
 	intervalChanged chan struct{}
 	problemLog      throttle.Throttle
-	unmarked        int // events whose outcome could not be saved at the last stop
-	matches         int // of a pattern, the number of schemas at the last search
+	unmarked        int            // events whose outcome could not be saved at the last stop
+	matches         int            // of a pattern, the number of schemas at the last search
+	seenProblems    event.Problems // at the last look of watchProblems
+	startedAt       time.Time
 
 	// Relay.mu guards the following fields.
 	problem    error                  // why no event can be relayed, or why the search for schemas has failed
 	dispatcher *dispatcher.Dispatcher // nil unless the schema was found to contain an outbox that may be used
 	table      *tableGauges           // nil like dispatcher
+
+	lastingProblems event.Problems // for the report
 }
 
 // startOutbox starts the goroutine that serves a schema or a pattern after a delay. The outbox is visible in Health until that ends.
@@ -52,7 +56,7 @@ func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, delay 
 	name := OutboxName(e.Name, e.Schema, schema)
 	o := &outbox{
 		relay: r, entry: e, name: name, schema: schema, broker: e.publishers.Route(name), log: r.logger("outbox", name),
-		intervalChanged: make(chan struct{}, 1), problem: errStarting,
+		intervalChanged: make(chan struct{}, 1), problem: errStarting, startedAt: time.Now(),
 	}
 	ctx, o.stop = context.WithCancelCause(ctx)
 	r.locked(func() { r.outboxes[name] = o })

@@ -33,6 +33,9 @@ import (
 // maxBytesInFlight is the maximum size of the payloads and headers of the events in flight, for all outboxes together.
 const maxBytesInFlight = 64 << 20
 
+// probeInterval is the time between two tests whether RabbitMQ would accept events from a relay that sends none.
+const probeInterval = 15 * time.Second
+
 // Options connect a relay with the program that runs it. All fields are optional.
 type Options struct {
 	// Instance is the relay's name in `outbox-relay status` and in the timelines of events: up to 41 printable ASCII characters. No two
@@ -48,6 +51,8 @@ type Options struct {
 	// Trace is called for each attempt to publish an event, after its outcome was saved, by one goroutine for each outbox. It must not block,
 	// nor change or keep the event. It returns the id of the attempt's trace, for exemplars in the metrics, or "".
 	Trace func(event.Attempt) (traceID string)
+	// AddProblems is called every few seconds, and may set Reload and Page, which `outbox-relay status` then shows. It must not block.
+	AddProblems func(*event.Problems)
 }
 
 // Relay moves events from outboxes to RabbitMQ. Use New to create one. Any goroutine may call the methods.
@@ -104,6 +109,7 @@ func New(options Options, configs ...Config) (*Relay, error) {
 // newPublishers returns the connections to RabbitMQ for the outboxes of an entry.
 func (r *Relay) newPublishers(e *entry) (*publisher.Pool, error) {
 	base := e.PublisherOptions()
+	base.ProbeInterval = probeInterval
 	options := func(connectionName, outbox string) publisher.Options {
 		o := base
 		o.Instance = strings.TrimSpace("outbox-relay " + r.options.Instance + " " + connectionName)
@@ -161,7 +167,10 @@ func (r *Relay) Run(ctx context.Context) error {
 		return err
 	}
 	defer unregister()
-	databases, ctx := errgroup.WithContext(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	databases, ctx := errgroup.WithContext(ctx) // ctx ends with Wait at the latest
+	watcher.Go(func() { r.watchProblems(ctx) })
 	for _, d := range r.databases {
 		databases.Go(func() error { return r.serveDatabase(ctx, d) })
 	}

@@ -68,6 +68,9 @@ func poolSize(config *pgxpool.Config, cpus int) int32 {
 	return max(config.MaxConns, MinConns)
 }
 
+// MayUsePooler reports whether a pooler was detected between this process and the server, or OpenDatabase was told of one.
+func (d *Database) MayUsePooler() bool { return d.behindPooler.Load() }
+
 // Close closes the connection pool. No statement may be running.
 func (d *Database) Close() { d.pool.close() }
 

@@ -43,6 +43,7 @@ func ForRelay(schema string) *Statements {
 type DatabaseStatements struct {
 	CheckPrivileges string
 	CheckCommits    string
+	CheckOperator   string
 	FindCounters    string
 	FindExposures   string
 	FindLock        string
@@ -79,6 +80,7 @@ type OperatorStatements struct {
 	Status             string
 	Relays             string
 	RecentReports      string
+	LostRelays         string
 }
 
 // ForOperators returns the OperatorStatements for a schema.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -41,7 +42,9 @@ type Status struct {
 	Owner        *Owner           `json:"owner"`
 	IsHotStandby bool             `json:"database_is_hot_standby"`
 	Relays       []ConnectedRelay `json:"relays"`
-	Pauses       []Pause          `json:"pauses"`
+	// LostRelays are the names of relays that have ended without being told to, and were not replaced. It is empty while a relay stands by.
+	LostRelays []string `json:"lost_relays,omitempty"`
+	Pauses     []Pause  `json:"pauses"`
 	// Tuning compares the owner's scan interval with others. It is null until the owner has saved a report, a second after its start.
 	Tuning *stats.Tuning `json:"tuning"`
 	// History contains the minutes that relays have reported in the last hour, also relays that have ended since. It is not sorted, and
@@ -64,6 +67,19 @@ type ConnectedRelay struct {
 	Role             string        `json:"role"`                 // the database role that it logs in as
 	ReportAgeSeconds *float64      `json:"reported_seconds_ago"` // age of Report in seconds; null if there is none yet
 	Report           *event.Report `json:"report"`
+
+	// The time since it connected, and since one of its sessions last began or ended a statement. Both are nil like ConnectedAt.
+	ConnectedSeconds *float64 `json:"-"`
+	IdleSeconds      *float64 `json:"-"`
+}
+
+// DescribeRouting says where the relay publishes events. It needs a Report.
+func (r ConnectedRelay) DescribeRouting() string {
+	routing := r.Report.Routing
+	if routing == nil {
+		return "is an older version, which reports neither its settings nor whether it could send events"
+	}
+	return fmt.Sprintf("publishes to exchange %q in vhost %q at %s", routing.Exchange, routing.Vhost, strings.Join(routing.Nodes, ", "))
 }
 
 // maxCountedEvents is the maximum number of events that ReadStatus counts for each value of waits_for. During a long outage there may be

@@ -33,15 +33,8 @@ const (
 	apiReadTimeout = 15 * time.Second
 )
 
-// newOperatorHandler returns the handler of the HTTP API and of the operations page. The caller calls closePool when the handler is no longer
-// used.
-func (c *RunCommand) newOperatorHandler(
-	ctx context.Context, instance string, mon *monitor, log *slog.Logger,
-) (handler http.Handler, closePool func(), err error) {
-	pools, err := c.newOperatorPools(ctx, instance)
-	if err != nil {
-		return nil, nil, err
-	}
+// newOperatorHandler returns the handler of the HTTP API and of the operations page. pools is the result of newOperatorPools.
+func (c *RunCommand) newOperatorHandler(pools []*pgxpool.Pool, mon *monitor, log *slog.Logger) http.Handler {
 	db := pools[0]
 	var outboxes *admin.Directory
 	if c.HasMany() {
@@ -62,7 +55,7 @@ func (c *RunCommand) newOperatorHandler(
 	mux.Handle("/ui/", page)
 	mux.Handle("/ui", page)
 	mux.Handle("/{$}", page)
-	return mux, func() { closePools(pools) }, nil
+	return mux
 }
 
 // newOperatorPools returns the connection pool of the API and the operations page for each of c.Configs. Those of one database get the

@@ -33,6 +33,12 @@ func printRelays(w io.Writer, st *admin.Status) {
 			task = ""
 		}
 		fmt.Fprintf(w, "%s  since %s  %d sessions  %s\n  %s\n", r.Name, since, r.Sessions, task, replaceControls(describeReport(&r)))
+		if r.Report != nil {
+			fmt.Fprintf(w, "  %s\n", replaceControls(r.DescribeRouting()))
+		}
+	}
+	if len(st.Relays) == 1 && st.Relays[0].IsOwner {
+		fmt.Fprintln(w, "no other relay is connected that could take over")
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/relay"
@@ -15,6 +16,7 @@ type reloader struct {
 	current config.Settings // the settings that the relay uses now
 	env     *Env
 	relay   *relay.Relay
+	problem atomic.Value // a string that says why the last reload was not applied; empty if it was
 }
 
 // run reloads the settings at each signal, until ctx is done.
@@ -33,7 +35,9 @@ func (r *reloader) run(ctx context.Context) {
 func (r *reloader) reload() {
 	newSettings, err := r.env.ReloadSettings()
 	if err != nil {
-		r.env.Log.Error("settings not changed, because the new settings are wrong", "error", strings.ReplaceAll(err.Error(), "\n", "; "))
+		text := strings.ReplaceAll(err.Error(), "\n", "; ")
+		r.env.Log.Error("settings not changed, because the new settings are wrong", "error", text)
+		r.problem.Store("the relay would not start with it: " + text)
 		return
 	}
 	changed := false
@@ -53,10 +57,13 @@ func (r *reloader) reload() {
 		r.env.LogLevels.Set(newSettings.LogLevel)
 		r.current.LogLevel = newSettings.LogLevel
 	}
+	problem := ""
 	if names := differingSettings(&r.current, newSettings); len(names) > 0 {
 		changed = true
 		r.env.Log.Warn("changed settings need a restart: only scan-interval and log-level change while the relay runs", "settings", names)
+		problem = "changed settings need a restart: " + strings.Join(names, ", ")
 	}
+	r.problem.Store(problem)
 	if !changed {
 		r.env.Log.Info("settings read again: nothing has changed", "config", r.current.File.Config)
 	}

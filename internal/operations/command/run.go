@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/relay"
@@ -33,10 +34,16 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 	defer closeTracer()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	reloader := &reloader{current: c.Settings, env: env}
+	var pageCheck pageCheck
 	r, err := relay.New(relay.Options{
 		Instance: instance, Logger: log, Registerer: registry, Trace: trace,
 		// So "systemctl start" fails if the schema is wrong, but does not wait for a database that is down.
 		OnStart: func() { notifySystemd(log, daemon.SdNotifyReady) },
+		AddProblems: func(problems *event.Problems) {
+			problems.Reload, _ = reloader.problem.Load().(string)
+			problems.Page, _ = pageCheck.problem.Load().(string)
+		},
 	}, c.Configs...)
 	if err != nil {
 		return err
@@ -55,19 +62,23 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		}
 		httpLog := log.With("component", "http")
 		mon := &monitor{registry: registry, relay: r, settings: &c.Relay}
-		handler, closePool, err := c.newOperatorHandler(ctx, instance, mon, httpLog)
+		pools, err := c.newOperatorPools(ctx, instance)
 		if err != nil {
 			return err
 		}
+		handler := c.newOperatorHandler(pools, mon, httpLog)
 		goroutines.Go(func() {
-			defer closePool()
+			defer closePools(pools)
 			mon.serve(serveCtx, socket, handler, httpLog)
 		})
+		if c.APIToken != "" {
+			goroutines.Go(func() { pageCheck.run(serveCtx, r, pools, httpLog) })
+		}
 	}
 
 	log.Info("starting", "version", ThisBuild().Version, "instance", instance, "schema", c.Schema, "exchange", c.Exchange,
 		"wake", c.Wake, "scan_interval", c.ScanInterval, "http", c.HTTPAddr)
-	reloader := &reloader{current: c.Settings, env: env, relay: r}
+	reloader.relay = r
 	goroutines.Go(func() { reloader.run(serveCtx) })
 	return r.Run(ctx)
 }

@@ -1,11 +1,9 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -20,6 +18,7 @@ import (
 const (
 	DatabaseCheck = "PostgreSQL"
 	BrokerCheck   = "RabbitMQ"
+	ListenerCheck = "listener"
 	DeadCheck     = "DEAD events"
 	FailedCheck   = "FAILED events"
 	LateCheck     = "late events"
@@ -162,31 +161,6 @@ func judgeEvents(s *admin.Status, failures []admin.FailureGroup) (f findings) {
 	return f
 }
 
-// judgeRelays returns the findings about the owner and the other relays.
-func judgeRelays(s *admin.Status) (f findings) {
-	var names []string
-	for _, r := range s.Relays {
-		names = append(names, r.Name)
-		if r.IsOwner && r.Report != nil && r.Report.NotificationsFail {
-			f.warn("missed notifications", "no notification has reached relay "+r.Name+" since it last missed one, so events wait for the scan",
-				advise("doctor checks the trigger and the notifications; the warning ends with the next notification"))
-		}
-	}
-	switch connected := cmp.Or(strings.Join(names, ", "), "none that PostgreSQL names"); {
-	case s.IsHotStandby: // only the primary knows the relays
-	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
-		f.warn("relays", fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, admin.FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
-			advise("it has died, hangs or keeps failing, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"))
-	case s.Owner != nil:
-		f.ok("relays", "the owner is %s; connected: %s", s.Owner.Name, connected)
-	case len(names) > 0:
-		f.warn("relays", "no relay owns the outbox; connected: "+connected, advise("see their logs; a relay takes the outbox only if it can use RabbitMQ"))
-	default:
-		f.warn("relays", "no relay is connected", advise("start one: outbox-relay run"))
-	}
-	return f
-}
-
 // JudgeConnections returns a finding for each connection of a running relay that does not work. Each argument is the relay's problem with
 // that connection, or empty.
 func JudgeConnections(database, broker, listener string) []setup.Finding {
@@ -196,7 +170,7 @@ func JudgeConnections(database, broker, listener string) []setup.Finding {
 			Check: BrokerCheck, Level: setup.Failure, Text: "RabbitMQ takes no events", Cause: broker,
 			Remedy: advise("events wait in the table, and are sent when RabbitMQ is back"),
 		},
-		{Check: "listener", Level: setup.Warning, Text: "the relay gets no notifications", Cause: listener},
+		{Check: ListenerCheck, Level: setup.Warning, Text: "the relay gets no notifications", Cause: listener},
 	}, func(f setup.Finding) bool { return f.Cause == "" })
 }
 

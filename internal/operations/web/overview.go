@@ -57,7 +57,8 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	defer cancel()
 	if status, err := s.readStatus(ctx); err == nil {
 		data.Status, data.Chart = status.Status, newChart(status.History, time.Now())
-		data.Problems = append(data.Problems, status.Problems...)
+		// The status contains this relay's own report, too, which would repeat the problems of its connections.
+		data.Problems = append(data.Problems, slices.DeleteFunc(status.Problems, func(f setup.Finding) bool { return has(f.Check) })...)
 	} else if !has(doctor.DatabaseCheck) {
 		f := doctor.FromError(doctor.DatabaseCheck, err)
 		f.Text, f.Cause = "the outbox can't be read", f.Text

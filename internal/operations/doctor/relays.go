@@ -1,0 +1,200 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
+	"github.com/outbox-relay/outbox-relay/publisher"
+)
+
+// maxSilence is how long a relay may run no statement, in addition to its scan interval, and how long it may take for its first report.
+const maxSilence = 30 * time.Second
+
+// relayProblems describes each problem that a relay can report. Each text follows the names of the relays.
+var relayProblems = []struct {
+	check, text, remedy string
+	stopsEvents         bool
+	cause               func(*event.Problems) string
+}{
+	{
+		check: DatabaseCheck, text: "can't use the outbox", stopsEvents: true,
+		remedy: "fix the cause; the relay continues by itself",
+		cause:  func(p *event.Problems) string { return p.Database },
+	},
+	{
+		check: BrokerCheck, text: "can't use RabbitMQ", stopsEvents: true,
+		remedy: "fix the cause, and the relay continues by itself; or correct its --amqp-url, and restart it",
+		cause:  func(p *event.Problems) string { return p.Broker },
+	},
+	{
+		check: "exchange", text: "can't publish to --exchange", stopsEvents: true,
+		remedy: "fix the cause; the relay notices that within half a minute",
+		cause:  func(p *event.Problems) string { return p.Exchange },
+	},
+	{
+		check: ListenerCheck, text: "can't get notifications, and must poll for events",
+		remedy: "fix the cause, and the relay continues by itself; or correct its --listen-url, and restart it",
+		cause:  func(p *event.Problems) string { return p.Listener },
+	},
+	{
+		check: "config file", text: "did not apply the config file",
+		remedy: "correct the file, and send SIGHUP again; or restart the relay if the file is right",
+		cause:  func(p *event.Problems) string { return p.Reload },
+	},
+	{
+		check: "operations page", text: "can't redeliver, discard or pause through the page and the API",
+		remedy: "if the role is no tenant's, make it a member of outbox_operator; or to only look, use --viewer-token in place of --api-token",
+		cause:  func(p *event.Problems) string { return p.Page },
+	},
+}
+
+// judgeReports returns a finding for each reason why a relay could not send events now, or would send them in another way than the others.
+// Older relays report neither, which is no finding.
+func judgeReports(relays []admin.ConnectedRelay) (f findings) {
+	var silent, reporting []admin.ConnectedRelay
+	for _, r := range relays {
+		if isSilent(&r) {
+			silent = append(silent, r)
+		} else if r.Report != nil && r.Report.State != nil && r.Report.Routing != nil {
+			reporting = append(reporting, r)
+		}
+	}
+	if len(silent) > 0 {
+		f.warn("silent relays", nameRelays(silent)+" stopped reporting or never began, and may be unable to send events",
+			advise("see the log; restart a relay that hangs"))
+	}
+	for _, problem := range relayProblems {
+		affected := slices.DeleteFunc(slices.Clone(reporting), func(r admin.ConnectedRelay) bool { return problem.cause(&r.Report.State.Problems) == "" })
+		if len(affected) == 0 {
+			continue
+		}
+		level := setup.Warning
+		hasOwner := slices.ContainsFunc(affected, func(r admin.ConnectedRelay) bool { return r.IsOwner })
+		if problem.stopsEvents && (hasOwner || len(affected) == len(relays)) {
+			level = setup.Failure
+		}
+		f = append(f, setup.Finding{
+			Check: problem.check, Level: level, Text: nameRelays(affected) + " " + problem.text,
+			Cause: problem.cause(&affected[0].Report.State.Problems), Remedy: advise(problem.remedy),
+		})
+	}
+	return append(f, judgeSettings(reporting)...)
+}
+
+// isSilent reports whether a relay is connected, but does not work. An idle relay saves its report only once an hour. But it runs a statement
+// every few seconds, and PostgreSQL shows when.
+func isSilent(r *admin.ConnectedRelay) bool {
+	if r.Report == nil { // the owner has its heartbeat
+		return !r.IsOwner && r.ConnectedSeconds != nil && event.ToDuration(*r.ConnectedSeconds) > maxSilence
+	}
+	if r.Report.State == nil || r.Report.State.MayUsePooler {
+		return false
+	}
+	if r.IdleSeconds == nil {
+		return event.ToDuration(*r.ReportAgeSeconds) > admin.MaxReportAge
+	}
+	return event.ToDuration(*r.IdleSeconds-r.Report.ScanIntervalSeconds) > maxSilence
+}
+
+// judgeSettings compares the settings of each relay with those of the owner, or if it is not among them, with those of the first relay.
+func judgeSettings(relays []admin.ConnectedRelay) (f findings) {
+	if len(relays) < 2 {
+		return nil
+	}
+	const check = "settings of relays"
+	model := relays[max(slices.IndexFunc(relays, func(r admin.ConnectedRelay) bool { return r.IsOwner }), 0)]
+	modelName := nameRelays([]admin.ConnectedRelay{model})
+	for i, r := range relays {
+		name := nameRelays(relays[i : i+1])
+		if differences := compareSettings(r.Report.Routing, model.Report.Routing); len(differences) > 0 {
+			f.warn(check, fmt.Sprintf("%s would not send events as %s does: it has %s", name, modelName, strings.Join(differences, "; ")),
+				advise("restart the relay whose settings are wrong with those of the other; if you are changing them, this ends with the last restart"))
+		}
+		if usesOtherBroker(r.Report.Routing, model.Report.Routing) {
+			f.warn(check, fmt.Sprintf("%s seems to use another RabbitMQ than %s: %s, not %s", name, modelName,
+				strings.Join(r.Report.Routing.Nodes, ", "), strings.Join(model.Report.Routing.Nodes, ", ")),
+				advise("restart them with the same --amqp-url; if these are nodes of one cluster, give each relay the URLs of all"))
+		}
+	}
+	return f
+}
+
+// compareSettings describes each setting in which a differs from b, such as `--exchange "x", not "outbox"`. It leaves out those that only one
+// of them reports, because the relays may have different versions.
+func compareSettings(a, b *event.Routing) (differences []string) {
+	compare := func(setting, ofA, ofB string) {
+		if ofA != ofB {
+			differences = append(differences, setting+" "+strconv.Quote(ofA)+", not "+strconv.Quote(ofB))
+		}
+	}
+	if a.Vhost != "" && b.Vhost != "" { // it is unknown until the relay has read its URL
+		compare("the vhost", a.Vhost, b.Vhost)
+	}
+	compare("--exchange", a.Exchange, b.Exchange)
+	compare("--routing-key", publisher.NormalizeRoutingKey(a.RoutingKey), publisher.NormalizeRoutingKey(b.RoutingKey))
+	compare("the outbox's name", a.Outbox, b.Outbox)
+	for _, flag := range slices.Sorted(maps.Keys(a.Policies)) {
+		if ofB, ok := b.Policies[flag]; ok {
+			compare("--"+flag, a.Policies[flag], ofB)
+		}
+	}
+	return differences
+}
+
+// usesOtherBroker reports whether two relays are probably connected to different brokers. Neither sign is enough by itself: a proxy gives one
+// broker a second address, and the nodes of a cluster that nobody has named may each give their own name.
+func usesOtherBroker(a, b *event.Routing) bool {
+	sharesNode := slices.ContainsFunc(a.Nodes, func(node string) bool { return slices.Contains(b.Nodes, node) })
+	return !sharesNode && a.Cluster != "" && b.Cluster != "" && a.Cluster != b.Cluster
+}
+
+// nameRelays returns a text such as "relay host/1 (the owner)" or "relays host/1, host/2".
+func nameRelays(relays []admin.ConnectedRelay) string {
+	var names []string
+	for _, r := range relays {
+		if r.IsOwner {
+			r.Name += " (the owner)"
+		}
+		names = append(names, r.Name)
+	}
+	if len(names) == 1 {
+		return "relay " + names[0]
+	}
+	return "relays " + strings.Join(names, ", ")
+}
+
+// judgeRelays returns the findings about the owner and the other relays.
+func judgeRelays(s *admin.Status) (f findings) {
+	var names []string
+	for _, r := range s.Relays {
+		names = append(names, r.Name)
+		if r.IsOwner && r.Report != nil && r.Report.NotificationsFail {
+			f.warn("missed notifications", "no notification has reached relay "+r.Name+" since it last missed one, so events wait for the scan",
+				advise("doctor checks the trigger and the notifications; the warning ends with the next notification"))
+		}
+	}
+	switch connected := cmp.Or(strings.Join(names, ", "), "none that PostgreSQL names"); {
+	case s.IsHotStandby: // only the primary knows the relays
+	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
+		f.warn("relays", fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, admin.FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
+			advise("it has died, hangs or keeps failing, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"))
+	case s.Owner != nil && len(s.LostRelays) > 0:
+		f.warn("relays", strings.Join(s.LostRelays, ", ")+" died or lost the database, and no relay stands by; connected: "+connected,
+			advise("see its log, and start a relay in its place; otherwise this warning ends within "+admin.FormatDuration(admin.MaxReportAge)))
+	case s.Owner != nil:
+		f.ok("relays", "the owner is %s; connected: %s", s.Owner.Name, connected)
+	case len(names) > 0:
+		f.warn("relays", "no relay owns the outbox; connected: "+connected, advise("see their logs; a relay takes the outbox only if it can use RabbitMQ"))
+	default:
+		f.warn("relays", "no relay is connected", advise("start one: outbox-relay run"))
+	}
+	return append(f, judgeReports(s.Relays)...)
+}
