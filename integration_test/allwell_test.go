@@ -82,7 +82,7 @@ func TestStandbyWithWrongSettingsIsReported(t *testing.T) {
 	o.wantOutput([]string{"status"}, 0, append(parts, `in vhost "missing" at 127.0.0.1:`)...)
 	o.eventually("the owner's page says it", func() bool {
 		_, page := owner.answer("/ui/")
-		return strings.Contains(page, "would not send events as relay")
+		return strings.Contains(page, "would not send events as relay") && strings.Contains(page, o.pool.Config().ConnConfig.Database)
 	})
 
 	standby.stop()

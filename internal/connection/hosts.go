@@ -1,9 +1,12 @@
 package connection
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -41,6 +44,15 @@ func Connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 		keepHost(&config.Config, found.host)
 	}
 	return pgx.ConnectConfig(ctx, config)
+}
+
+// NameDatabase returns the hosts and the database of c without any secret, such as "db1:5432,db2:5432/shop".
+func NameDatabase(c *pgx.ConnConfig) string {
+	var addresses []string
+	for _, h := range listHosts(&c.Config) {
+		addresses = append(addresses, net.JoinHostPort(h.name, strconv.Itoa(int(h.port))))
+	}
+	return strings.Join(addresses, ",") + "/" + cmp.Or(c.Database, c.User)
 }
 
 // listHosts returns the hosts of c in the order of the URL.

@@ -77,6 +77,7 @@ func (c *ChangeFlags) run(ctx context.Context, env *Env, change *admin.Change) e
 		preview, err := a.Preview(ctx, change)
 		return &changeOutput{preview, admin.Result{Remarks: []admin.Remark{}}}, err
 	})
+	printDatabase(c.text(env), outboxes)
 	total := printPreviews(c.text(env), outboxes, outputs)
 	var toChange []*outbox
 	for o, output := range succeeded(outboxes, outputs) {

@@ -70,6 +70,11 @@ func formatNames(findings []setup.Finding) string {
 	for _, group := range groupFindings(findings, func(f setup.Finding) string { return f.Outbox }) {
 		names = append(names, group[0].Outbox)
 	}
+	return joinExamples(names)
+}
+
+// joinExamples joins the first names, and counts the others.
+func joinExamples(names []string) string {
 	if len(names) > maxExamples {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxExamples], ", "), len(names)-maxExamples)
 	}

@@ -54,6 +54,7 @@ func (c *MigrateCommand) Run(ctx context.Context, env *Env) error {
 	if c.Grants {
 		return c.printGrants(ctx, env, outboxes)
 	}
+	printDatabase(env.Stdout, outboxes)
 	p := progress{w: env.Stdout, total: len(outboxes)}
 	migrators := map[*outbox]*sql.Migrator{}
 	for _, o := range outboxes {

@@ -150,6 +150,9 @@ func forEach[T any](ctx context.Context, outboxes []*outbox, work func(context.C
 	visit := func(conn *pgx.Conn, o *outbox) {
 		result, err := work(ctx, conn, o)
 		results[slices.Index(outboxes, o)] = result
+		if schemaErr, ok := errors.AsType[*sql.SchemaError](err); ok && schemaErr.IsMissing() {
+			err = fmt.Errorf("%w, if %s is the right database", err, connection.NameDatabase(o.connConfig))
+		}
 		o.err = explainTimeout(err)
 	}
 	byServer := map[string][]*outbox{}

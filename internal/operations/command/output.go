@@ -13,6 +13,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
@@ -26,6 +27,14 @@ func formatEventCount(n int64) string { return english.Plural(int(n), "event", "
 // suggest returns the beginning of a command line that runs a command on this outbox.
 func (o *outbox) suggest(command string) string {
 	return setup.AddOutboxFlag("outbox-relay "+command, o.name, o.schema)
+}
+
+// printDatabase prints a line that names the server and the database, so that nobody takes staging for production. For many outboxes it
+// prints nothing, because they are chosen by their names.
+func printDatabase(w io.Writer, outboxes []*outbox) {
+	if len(outboxes) == 1 && !outboxes[0].isOneOfMany {
+		fmt.Fprintln(w, "database", connection.NameDatabase(outboxes[0].connConfig))
+	}
 }
 
 // label returns "NAME: " if the outbox is one of many, and otherwise nothing.

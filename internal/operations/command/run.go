@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -76,11 +77,22 @@ func (c *RunCommand) Run(ctx context.Context, env *Env) error {
 		}
 	}
 
-	log.Info("starting", "version", ThisBuild().Version, "instance", instance, "schema", c.Schema, "exchange", c.Exchange,
-		"wake", c.Wake, "scan_interval", c.ScanInterval, "http", c.HTTPAddr)
+	log.Info("starting", "version", ThisBuild().Version, "instance", instance, "database", c.nameDatabases(), "schema", c.Schema,
+		"exchange", c.Exchange, "wake", c.Wake, "scan_interval", c.ScanInterval, "http", c.HTTPAddr)
 	reloader.relay = r
 	goroutines.Go(func() { reloader.run(serveCtx) })
 	return r.Run(ctx)
+}
+
+// nameDatabases returns the names of the relay's databases, with their servers.
+func (c *RunCommand) nameDatabases() string {
+	var names []string
+	for i := range c.Configs {
+		if name := connection.NameDatabase(c.Configs[i].Database.ConnConfig); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return joinExamples(names)
 }
 
 // notifySystemd sends a state to systemd, if systemd has started this process with Type=notify.

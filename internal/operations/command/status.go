@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/doctor"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
@@ -112,7 +113,7 @@ func printOutboxes(w io.Writer, outboxes []outboxStatus) error {
 // printStatus prints all about one outbox, its problems first.
 func printStatus(w io.Writer, o *outbox, st *doctor.Status) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "outbox in schema %s, version %d\n\n", o.schema, st.SchemaVersion)
+	fmt.Fprintf(t, "outbox in database %s, schema %s, version %d\n\n", connection.NameDatabase(o.connConfig), o.schema, st.SchemaVersion)
 	if len(st.Problems) == 0 {
 		fmt.Fprintln(t, "all is well")
 	} else if err := printFindings(t, st.Problems); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
@@ -41,7 +42,7 @@ func (c *checker) checkServer(ctx context.Context, check string) error {
 		c.fail(check, "this server is a standby, which is read-only",
 			advise("set --database-url to the primary (several hosts and target_session_attrs=read-write)"))
 	default:
-		c.ok(check, "version %s, answers in %s", server.Version, roundTrip.Round(10*time.Microsecond))
+		c.ok(check, "version %s at %s, answers in %s", server.Version, connection.NameDatabase(c.conn.Config()), roundTrip.Round(10*time.Microsecond))
 	}
 	if skew := server.Now.Sub(queriedAt.Add(roundTrip / 2)).Abs(); skew > maxClockSkew {
 		c.warn("clock", fmt.Sprintf("the clocks of this host and the database differ by %s", skew.Round(time.Second)),

@@ -15,8 +15,10 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/outbox-relay/outbox-relay/internal/connection"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/limit"
@@ -197,6 +199,7 @@ type layoutData struct {
 	CSRFToken string // text that each form must contain
 	HasTokens bool   // whether users have to sign in
 	Schema    string // empty if the view belongs to no outbox
+	Database  string // server and name of the database; empty like Schema, and before the sign-in
 	Now       time.Time
 	Data      any // data of the view
 }
@@ -223,6 +226,9 @@ func (s *server) newLayoutData(r *http.Request, view string, data any) *layoutDa
 	}
 	if s.outbox != nil {
 		page.Schema = s.opts.Schema
+	}
+	if pool, ok := s.opts.DB.(*pgxpool.Pool); ok && s.outbox != nil && user.role != nobody {
+		page.Database = connection.NameDatabase(pool.Config().ConnConfig)
 	}
 	return page
 }
