@@ -9,6 +9,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // The wait after a failed statement is as long as the outage has lasted, within these limits. So the relay works again within a second
@@ -18,8 +19,8 @@ const (
 	maxOutageWait = 800 * time.Millisecond
 )
 
-// outage logs when statements begin to fail, once a minute while they do, and when they work again. Only the goroutine of Run calls wait
-// and end.
+// outage logs when statements begin to fail, once a minute while they do, when their error has a new code, and when they work again. Only
+// the goroutine of Run calls wait and end.
 type outage struct {
 	log      *slog.Logger
 	throttle throttle.Throttle
@@ -34,7 +35,7 @@ func (o *outage) wait(ctx context.Context, err error) bool {
 	o.lastErr.Store(&err)
 	downFor, wasDown := o.throttle.Age()
 	switch {
-	case !o.throttle.Allow():
+	case !o.throttle.AllowCause(sql.ErrorCode(err)):
 	case wasDown:
 		o.log.Warn("still waiting for the database", "error", err, "down_for", downFor.Round(time.Second))
 	default:

@@ -159,5 +159,5 @@ const fewOutages = 5
 // onceInAnOutage of the database, and only in one, these are said.
 var onceInAnOutage = []string{
 	"published events not pruned", "report not saved: outbox-relay status can't show how this relay finds its events",
-	ownsOutbox, lostOutbox, "outcomes not saved: the next owner sends the events again",
+	"still waiting for the database", ownsOutbox, lostOutbox, "outcomes not saved: the next owner sends the events again",
 }

@@ -112,7 +112,7 @@ func (o *outbox) report(err error) {
 		o.log.Info("outbox can be served now")
 	case isSchemaError(err) && (previous == nil || previous.Error() != err.Error()):
 		o.log.Warn("outbox can't be served: the others go on", "error", err)
-	case err != nil && !isSchemaError(err) && o.problemLog.Allow():
+	case err != nil && !isSchemaError(err) && o.problemLog.AllowCause(sql.ErrorCode(err)):
 		o.log.Warn("waiting for the database", "error", err)
 	}
 }

@@ -4,6 +4,7 @@ package throttle
 import (
 	"cmp"
 	"math"
+	"slices"
 	"sync"
 	"time"
 )
@@ -19,6 +20,7 @@ type Throttle struct {
 	mu       sync.Mutex
 	began    time.Time // first call of Allow after the last Reset; zero if there was none
 	loggedAt time.Time // when Allow last returned true
+	causes   []string  // those that AllowCause was called with after the last Reset
 }
 
 // Allow records that the problem exists, and reports whether to log it now.
@@ -32,6 +34,19 @@ func (t *Throttle) Allow() bool {
 		return false
 	}
 	t.loggedAt = now
+	return true
+}
+
+// AllowCause is like Allow, but also returns true for a cause that the problem has not had yet. The first error of an outage often says only
+// that a connection has broken, and a later one says why it lasts. There must be only a few different causes, such as error codes.
+func (t *Throttle) AllowCause(cause string) bool {
+	isDue := t.Allow()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.Contains(t.causes, cause) {
+		return isDue
+	}
+	t.causes = append(t.causes, cause)
 	return true
 }
 
@@ -49,6 +64,7 @@ func (t *Throttle) Reset() (lasted time.Duration, existed bool) {
 	defer t.mu.Unlock()
 	lasted, existed = t.age()
 	t.began = time.Time{}
+	t.causes = nil
 	return lasted, existed
 }
 
