@@ -83,6 +83,25 @@ func TestAdviceOfThePageHelpsAndOpensNothing(t *testing.T) {
 	}
 }
 
+func TestRelayWithTheLoginOfAServiceIsToldToUseItsOwn(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c := o.consume()
+	owner := o.relay()
+	owner.says(ownsOutbox)
+	role, databaseURL := o.login()
+	o.exec("revoke all on all tables in schema outbox from " + role + "; grant insert on outbox.events to " + role)
+	standby := o.via(databaseURL, o.amqpURL).relay()
+	standby.says("waiting for the database", "use the relay's own login", "grant outbox_relay to")
+	o.hasProblem("a relay has logged in as " + role)
+	wantNone(t, standby.log.String()+o.problems(), "grant update", "grant select")
+
+	standby.stop()
+	o.relay()
+	o.isWellWith(2)
+	o.takesOverFrom(owner, c)
+}
+
 func TestLoginThatPosesAsARelayIsGrantedNothing(t *testing.T) {
 	t.Parallel()
 	o, _, b := newTenants(t)

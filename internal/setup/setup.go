@@ -78,7 +78,12 @@ func Check(ctx context.Context, db sql.Database, schema string, relaysListen boo
 	}
 	for i := range rows {
 		if len(roles) > 0 && !rows[i].IsRelay {
-			continue // any login can use the application_name of a relay, and must not be given a relay's privileges for that
+			findings = append(findings, warnOfLogin(rows[i].Role))
+			continue
+		}
+		if !rows[i].IsRelay {
+			findings = append(findings, checkLogin(rows[i].Role), rows[i].checkRowSecurity())
+			continue
 		}
 		privileges, err := ReadPrivileges(ctx, db, schema, rows[i].Role)
 		if err != nil {
