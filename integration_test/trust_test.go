@@ -164,7 +164,15 @@ func TestOwnerThatDoesNotOwnTheDatabase(t *testing.T) {
 	o := newOutboxWithOwnServer(t, "tenant_a")
 	app := o.withNewRole("app")
 	o.exec("grant create on database postgres to app")
-	app.mustRun("migrate", "--schema=tenant_a")
+	const warning = "with another login than app will refuse this outbox"
+	app.wantOutput([]string{"migrate", "--schema=tenant_a"}, 0, warning, "grant outbox_owner to app")
+	app.wantOutput(append([]string{"doctor"}, o.flags()...), 0, warning)
+	_, printed := app.run("migrate", "--schema=printed", "--print")
+	psql := stacktest.PostgresCommand(t, "psql", app.databaseURL)
+	psql.Stdin = strings.NewReader(printed)
+	output, err := psql.CombinedOutput()
+	must(t, err)
+	find(t, "WARNING: .*"+warning, string(output))
 	app.mustRun("migrate", "--schema=tenant_*")
 	c, l := o.consume(), newLedger()
 	app.inSchema("tenant_*").relay()
@@ -175,4 +183,6 @@ func TestOwnerThatDoesNotOwnTheDatabase(t *testing.T) {
 	o.exec(find(t, `create role \w+`, said))
 	o.exec(find(t, `grant \w+ to \w+`, said))
 	o.mustRun("status", "--schema=tenant_*")
+	_, said = app.run("migrate", "--schema=tenant_a")
+	wantNone(t, said, warning)
 }

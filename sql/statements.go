@@ -48,6 +48,7 @@ type DatabaseStatements struct {
 	FindExposures   string
 	FindLock        string
 	FindLockHolders string
+	FindLoneOwner   string
 	FindSchemas     string
 	InspectSchema   string
 	Setup           string

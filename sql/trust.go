@@ -28,6 +28,23 @@ func FindExposures(ctx context.Context, db Database, schema string) ([]Exposure,
 	return exposures, nil
 }
 
+// FindLoneOwner returns a problem and its remedy if a schema belongs to a role that only its own logins trust. Such a role can migrate the
+// outbox without an error, but a relay with another login then refuses it. The result is nil if all logins trust the owner.
+func FindLoneOwner(ctx context.Context, db Database, schema string) (*Exposure, error) {
+	owners, err := QueryAll(ctx, db, ForDatabase().FindLoneOwner, pgx.StrictNamedArgs{"schema": schema}, pgx.RowTo[string])
+	if err != nil {
+		return nil, fmt.Errorf("looking at the owner of schema %q: %w", schema, err)
+	}
+	if len(owners) == 0 {
+		return nil, nil
+	}
+	return &Exposure{
+		Text: "relays and commands with another login than " + owners[0] + " will refuse this outbox, because they do not trust that role",
+		Remedy: "unless it is the only login, or a tenant: grant outbox_owner to " + owners[0] +
+			" (if that role is missing: create role outbox_owner; docs/setup.md, \"Trusted roles\")",
+	}, nil
+}
+
 // JoinExposures returns one text and one remedy for several exposures.
 func JoinExposures(exposures []Exposure) Exposure {
 	var texts, remedies []string

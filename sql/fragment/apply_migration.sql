@@ -36,6 +36,11 @@ if previous_version < {{.version}} - 1 then
 elsif previous_version < {{.version}} then
 
 {{.body}}
+{{- if eq .version 1}}
+if not {{template "is_administrator.sql" "to_regrole(quote_ident(current_user))::oid"}} then
+  raise warning 'relays with another login than % will refuse this outbox: `outbox-relay doctor` says what to do', current_user;
+end if;
+{{- end}}
 end if;
 perform set_config('lock_timeout', previous_lock_timeout, true);
 perform set_config('search_path', previous_search_path, true);

@@ -107,6 +107,13 @@ func tryMigration(ctx context.Context, conn *pgx.Conn, o *outbox, m *sql.Migrato
 	} else if err != nil {
 		return err
 	}
+	lone, err := sql.FindLoneOwner(ctx, conn, o.schema)
+	if err != nil {
+		return err
+	}
+	if lone != nil {
+		m.Progress("warning: " + lone.Text + "; to fix it: " + lone.Remedy)
+	}
 	// Default privileges may have let untrusted roles in. That is an error if a pattern has found the schema, and otherwise a warning.
 	if o.isMatch() {
 		return o.checkMatch(ctx, conn)

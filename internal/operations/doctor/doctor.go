@@ -84,6 +84,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, opts Options, notifications *N
 		c.run(ctx, "definitions", c.checkDefinitions)
 	}
 	if c.version >= sql.Version() {
+		c.run(ctx, "owner of the schema", c.checkOwner)
 		c.run(ctx, "untrusted roles", c.checkExposures)
 		c.run(ctx, "creators of schemas", c.checkSchemaCreators)
 		c.run(ctx, "dead rows", c.checkDeadRows)

@@ -103,6 +103,18 @@ func (c *checker) checkExposures(ctx context.Context, check string) error {
 	return err
 }
 
+// checkOwner checks that relays will trust the owner of the schema, also if they have another login than the current one.
+func (c *checker) checkOwner(ctx context.Context, check string) error {
+	if relays, _ := admin.ConnectedRelays(ctx, c.conn, c.opts.Schema); len(relays) > 0 { // they trust it; checkEvents reports the error
+		return nil
+	}
+	lone, err := sql.FindLoneOwner(ctx, c.conn, c.opts.Schema)
+	if lone != nil {
+		c.warn(check, lone.Text, advise(lone.Remedy))
+	}
+	return err
+}
+
 // checkSchemaCreators checks that no untrusted role may create schemas. If an outbox is dropped, such a role could create a schema with the
 // same name while a relay still uses it.
 func (c *checker) checkSchemaCreators(ctx context.Context, check string) error {
