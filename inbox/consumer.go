@@ -26,7 +26,8 @@ import (
 //
 // An event that waits for a retry occupies no worker, only a place in Options.Prefetch. Failed attempts are counted in the inbox_failures
 // table, so that the count and the back-off survive restarts. If an event kills the whole process, the consumer finds it by handling it
-// alone after the restart, and gives it up after at most four crashes.
+// alone after the restart, and gives it up after at most four crashes. The inbox records which events are given up, so that
+// `outbox-relay list --given-up-by NAME` finds them.
 //
 // Events with the same source and ordering key are handled one after another, in the order in which the relay published them, if the queue
 // has a single active consumer (see Options.Queue). While an event is retried, later events with its key wait, and events with other keys
@@ -42,6 +43,7 @@ type Consumer struct {
 	connectionOutage     throttle.Throttle // RabbitMQ can't be reached
 	handlingOutage       throttle.Throttle // no events can be handled, because the database or another service is down
 	deadLetterOutage     throttle.Throttle // the dead-letter exchange does not accept a message
+	giveUpMissing        throttle.Throttle // the SQL function give_up does not exist, or must not be called
 	prefetchFull         throttle.Throttle // all prefetched messages wait for a retry
 	manyDeliveries       throttle.Throttle // a message is close to the default delivery limit
 	loggedConnected      atomic.Bool       // whether the last line about RabbitMQ says that there is a connection

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -24,7 +25,7 @@ func (s *session) giveUp(sessionCtx context.Context, m *Message, failure error, 
 		err := s.publishDeadLetter(sessionCtx, m.RoutingKey, s.newDeadLetter(m, failure, attempts))
 		if err == nil {
 			log.Error("event given up, and sent to the dead-letter exchange", "error", failure)
-			s.forgetFailures(sessionCtx, m)
+			s.recordGivenUp(sessionCtx, m, failure)
 			s.acknowledge(m, DeadLettered)
 		} else if sessionCtx.Err() == nil && s.deadLetterOutage.Allow() {
 			log.Error("event given up, but not accepted by the dead-letter exchange, will retry", "error", err)
@@ -184,15 +185,40 @@ func (c *Consumer) newDeadLetter(m *Message, failure error, attempts int) amqp.P
 	}
 }
 
-// forgetFailures sets the number of the event's failed attempts back to 0, so that the event has all its attempts again if somebody puts
-// the dead letter back into the queue.
-func (c *Consumer) forgetFailures(sessionCtx context.Context, m *Message) {
+// recordGivenUp saves in the inbox that the event is given up, so that operators can find it. The event then has all its attempts again if it
+// comes back. During an outage of the database, recordGivenUp retries until sessionCtx is done. It only logs other errors, because the
+// dead letter is already safe.
+func (c *Consumer) recordGivenUp(sessionCtx context.Context, m *Message, failure error) {
 	if m.EventID == uuid.Nil {
 		return
 	}
+	err := c.callGiveUp(sessionCtx, m, errorText(failure))
+	// If all workers are abandoned, they may keep all connections of the pool for ever.
+	for try := 0; isOutage(err) && sessionCtx.Err() == nil && !c.areAllWorkersAbandoned(); try++ {
+		c.logOutage(m, err)
+		sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, try))
+		err = c.callGiveUp(sessionCtx, m, errorText(failure))
+	}
+	if err != nil {
+		c.opts.Logger.Warn("the inbox could not record that the event is given up", "event_id", m.EventID, "error", err)
+	}
+}
+
+// callGiveUp calls the SQL function give_up. If the schema is too old to have it, or the role may not call it, callGiveUp only deletes the
+// event's failed attempts.
+func (c *Consumer) callGiveUp(sessionCtx context.Context, m *Message, text string) error {
 	ctx, cancel := c.withTimeout(sessionCtx)
 	defer cancel()
-	if err := c.call(ctx, nil, "forget_failures($1, $2)", c.opts.Name, m.EventID); err != nil {
-		c.opts.Logger.Warn("the event's row in inbox_failures could not be deleted", "event_id", m.EventID, "error", err)
+	err := c.call(ctx, nil, "give_up($1, $2, $3, $4)", c.opts.Name, m.EventID, text, c.opts.Queue)
+	switch {
+	case hasSQLState(err, "22P05"): // untranslatable_character: the database's encoding does not have all characters of the text or the queue
+		return c.call(ctx, nil, "give_up($1, $2, $3)", c.opts.Name, m.EventID, strconv.QuoteToASCII(text))
+	case hasSQLState(err, "42883", "42501"): // undefined_function, insufficient_privilege
+		if c.giveUpMissing.Allow() {
+			c.opts.Logger.Warn("operators can't find the events that are given up, because the SQL function give_up is missing or not granted: "+
+				"run `outbox-relay migrate`, and then the SQL that `outbox-relay migrate --grants` prints", "schema", c.opts.Schema)
+		}
+		return c.call(ctx, nil, "forget_failures($1, $2)", c.opts.Name, m.EventID)
 	}
+	return err
 }

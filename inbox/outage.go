@@ -44,6 +44,12 @@ func classifyError(tx pgx.Tx, err error) error {
 	return err
 }
 
+// isOutage reports whether a call of one of the inbox's functions has failed because the database is down, full or a standby.
+func isOutage(err error) bool {
+	isFromServer := errors.As(err, new(*pgconn.PgError))
+	return err != nil && !isFromServer || hasSQLState(err, "08", "57P", "53", "58", "25006") // as in classifyError
+}
+
 // hasSQLState reports whether err is a PostgreSQL error whose code begins with one of the prefixes. The codes and their classes are listed
 // in appendix A of PostgreSQL's documentation.
 func hasSQLState(err error, prefixes ...string) bool {

@@ -78,8 +78,9 @@ func (c *Consumer) remainingBackoff(sessionCtx context.Context, m *Message) time
 	defer rollback(ctx, tx)
 	var attempts int
 	var failedAt, now time.Time
+	// An event that was given up has no back-off. The query reads is_given_up through JSON, because version 1 of the schema lacks the column.
 	query := "select attempts, failed_at, pg_catalog.now() from " + pgx.Identifier{string(c.opts.Schema), "inbox_failures"}.Sanitize() +
-		" where consumer = $1 and event_id = $2"
+		` f where consumer = $1 and event_id = $2 and not pg_catalog.to_jsonb(f) @> '{"is_given_up": true}'`
 	if err := tx.QueryRow(ctx, query, c.opts.Name, m.EventID).Scan(&attempts, &failedAt, &now); err != nil {
 		return 0
 	}

@@ -38,6 +38,7 @@ func haveTheLeastPrivileges(t *testing.T, o *outbox) {
 	for _, forbidden := range []string{
 		"select * from outbox.events", "update outbox.events set status = 'PENDING'", "delete from outbox.events",
 		"truncate outbox.events", "drop view outbox.schema_version", "create table outbox.mine ()",
+		"select * from outbox.inbox_failures", "select outbox.give_up('billing', gen_random_uuid(), 'why')",
 	} {
 		if _, err := conn.Exec(t.Context(), forbidden); err == nil {
 			t.Errorf("a writer may %s", forbidden)
@@ -76,6 +77,7 @@ var inboxCalls = []string{
 	"select outbox.is_latest('billing', 'shop', 'order', '1', 2)",
 	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
+	"select outbox.give_up('billing', '0191e9a0-0000-7000-8000-000000000001', 'why', 'billing')",
 	"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
 	"select outbox.prune_inbox('billing')",
 	"select outbox.begin_attempt('billing', '0191e9a0-0000-7000-8000-000000000002', '0191e9a0-0000-7000-8000-000000000003')",
@@ -134,6 +136,7 @@ func mayDoOnlyWhatTheFunctionsDo(t *testing.T, operator, writer string) {
 	}
 	for _, forbidden := range []string{
 		"update outbox.events set status = 'PENDING'", "delete from outbox.events", "delete from outbox.audit",
+		"delete from outbox.inbox_failures", "select outbox.give_up('billing', gen_random_uuid(), 'why')",
 		"insert into outbox.audit (action, reason, event_ids) values ('discard', 'x', '{}')",
 		"insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, attempts) values ('order', '1', 'x', '{}', 1)",
 	} {

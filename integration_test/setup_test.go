@@ -62,7 +62,7 @@ func TestSettingUp(t *testing.T) {
 		"($1, 'order', '43', 'order.placed', '{}'), ($2, 'order', '44', 'order.placed', '{}')", again, last)
 	billing.eventually("one is tried again, one given up", func() bool {
 		return billing.count("select count(*) from outbox.inbox_failures where event_id = $1 and attempts > 1", again) == 1 &&
-			billing.count("select count(*) from outbox.inbox_failures where event_id = $1", last) == 0
+			billing.count("select count(*) from outbox.inbox_failures where event_id = $1 and is_given_up", last) == 1
 	})
 	shop.eventually("one dead letter", func() bool { return deadLetters(t, shop.amqpURL) == 1 }) // a quorum queue counts late
 	stopConsumer()

@@ -53,6 +53,7 @@ begin
                 payload_bytes, properties, mandatory)
     on outbox.events to outbox_operator;
   grant select on outbox.events, outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.owner, outbox.pauses to outbox_operator;
+  grant select on outbox.inbox_failures to outbox_operator;
   grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume to outbox_operator;
 
   -- For consumers. They record in the inbox which events they have handled, and prune the inbox.
@@ -60,7 +61,7 @@ begin
   grant select, insert on outbox.inbox_ordered to outbox_consumer;
   grant select, insert, delete on outbox.inbox to outbox_consumer;
   grant select, insert, update, delete on outbox.inbox_sequences, outbox.inbox_failures, outbox.inbox_attempts to outbox_consumer;
-  grant execute on function outbox.first_seen, outbox.is_latest, outbox.count_failure, outbox.forget_failures, outbox.prune_inbox,
+  grant execute on function outbox.first_seen, outbox.is_latest, outbox.count_failure, outbox.forget_failures, outbox.give_up, outbox.prune_inbox,
     outbox.begin_attempt, outbox.end_attempt, outbox.record_ordered, outbox.prefetch_after_crash to outbox_consumer;
 
   -- Optional. With pg_read_all_stats, the metric outbox_oldest_transaction_age_seconds includes the transactions of other roles, and `status`

@@ -118,6 +118,52 @@ func TestFailuresAreCountedUntilForgotten(t *testing.T) {
 	}
 }
 
+func TestEventThatIsGivenUpHasAllItsAttemptsAgain(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	const event = "'billing', '0191e9a0-0000-7000-8000-000000000001'"
+	const crash = "select outbox.begin_attempt(" + event + ", gen_random_uuid())"
+	const state = "select concat_ws(' ', attempts, is_given_up, last_error, queue) from outbox.inbox_failures"
+	for _, step := range []struct{ call, want string }{
+		{"give_up(" + event + ", null)", "1 t "},
+		{"count_failure(" + event + ", 'first')", "1 f first"},
+		{"count_failure(" + event + ", 'second')", "2 f second"},
+		{"give_up(" + event + ", 'last', 'invoices')", "2 t last invoices"},
+		{"give_up(" + event + ", 'last', 'invoices')", "2 t last invoices"},
+		{"count_failure(" + event + ", 'again')", "1 f again"},
+	} {
+		exec(t, conn, "select outbox."+step.call)
+		if got := one[string](t, conn, state); got != step.want {
+			t.Errorf("after %s: %q, want %q", step.call, got, step.want)
+		}
+	}
+
+	exec(t, conn, crash+"; "+crash+"; select outbox.give_up("+event+", 'the process died')")
+	if crashes := one[int](t, conn, crash); crashes != 0 {
+		t.Errorf("%d crashes are still counted", crashes)
+	}
+	if prefetch := one[int](t, conn, "select outbox.prefetch_after_crash('billing')"); prefetch != 1 {
+		t.Errorf("the prefetch is %d, although no failing event is in the queue", prefetch)
+	}
+}
+
+// A migration grants nothing, so give_up must not need a privilege that consumers of version 1 lack.
+func TestConsumerOfTheFirstVersionMayGiveUpAndPrune(t *testing.T) {
+	t.Parallel()
+	conn := firstVersion(t)
+	exec(t, conn, `grant usage on schema outbox to pg_monitor; grant select, insert, delete on outbox.inbox to pg_monitor;
+		grant select, insert, update, delete on outbox.inbox_sequences, outbox.inbox_failures, outbox.inbox_attempts to pg_monitor`)
+	migrate(t, conn, "outbox")
+	exec(t, conn, "set role pg_monitor; select outbox.give_up('billing', gen_random_uuid(), 'why')")
+	if deleted := one[int](t, conn, "select outbox.prune_inbox('billing')"); deleted != 0 {
+		t.Errorf("%d new rows were deleted", deleted)
+	}
+	exec(t, conn, "update outbox.inbox_failures set failed_at = now() - interval '31 days'")
+	if deleted := one[int](t, conn, "select outbox.prune_inbox('billing')"); deleted != 1 {
+		t.Errorf("%d old rows were deleted", deleted)
+	}
+}
+
 func TestPruneInboxGoesBatchByBatchAndSparesTheYoung(t *testing.T) {
 	t.Parallel()
 	conn := migrated(t)

@@ -64,7 +64,7 @@ async function receive (channel, message) {
         return
       }
       await giveUp(channel, message)
-      await pool.query('SELECT outbox.forget_failures($1, $2)', event)
+      await pool.query('SELECT outbox.give_up($1, $2, $3, queue => $4)', [...event, error.message, consumer])
       break
     }
   }

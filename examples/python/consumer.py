@@ -74,7 +74,7 @@ def consume(db, connection):
                 channel.basic_nack(method.delivery_tag, requeue=True)  # RabbitMQ delivers it again
                 continue
             channel.basic_publish(DEAD, "", body, properties, mandatory=True)
-            db.execute("SELECT outbox.forget_failures(%s, %s)", event)
+            db.execute("SELECT outbox.give_up(%s, %s, %s, queue => %s)", (*event, repr(error), CONSUMER))
         channel.basic_ack(method.delivery_tag)  # after the commit, so that a crash before it does not lose the event
 
 

@@ -181,9 +181,9 @@ func TestGivenUpAfterMaxAttempts(t *testing.T) {
 	if seen := env.seen(); seen[inbox.Failed] != 5 || seen[inbox.DeadLettered] != 1 {
 		t.Errorf("%v", seen)
 	}
-	if env.count("select count(*) from outbox.inbox_failures")+
+	if env.count("select count(*) from outbox.inbox_failures where not is_given_up")+
 		env.count("select count(*) from outbox.inbox where event_id = $1", poison) != 0 {
-		t.Error("the inbox still has rows of the event that was given up, so that it can't be handled later")
+		t.Error("the event that was given up counts as failing or as handled")
 	}
 }
 

@@ -92,7 +92,7 @@ func TestTrickleOfFailingEvents(t *testing.T) {
 		env.publishMany(2, "{}", key)
 		env.await(2*n, inbox.Handled)
 	}
-	if env.seen()[inbox.DeadLettered] != 30 || env.count("select count(*) from outbox.inbox_failures") != 0 ||
+	if env.seen()[inbox.DeadLettered] != 30 || env.count("select count(*) from outbox.inbox_failures where is_given_up") != 30 ||
 		strings.Contains(env.logs.String(), fullPrefetchLine) {
 		t.Error(env.seen())
 	}

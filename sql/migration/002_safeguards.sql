@@ -5,6 +5,63 @@
 
 create or replace view {{.schema}}.schema_version as select 2 as version, 1 as oldest_relay;
 
+-- ==== Events that a consumer has given up ====
+--
+-- For one consumer, an event is in the first of these states that applies:
+--   handled    it has a row in inbox
+--   given up   it has a row in inbox_failures with is_given_up
+--   failing    it has another row in inbox_failures
+-- So an event that was given up, sent again and then handled needs no further write. Its row in inbox_failures stays until prune_inbox
+-- deletes it. Giving up has no table of its own, so that consumers need no new privilege for a table, and prune_inbox stays as it is.
+alter table {{.schema}}.inbox_failures
+  add column is_given_up boolean not null default false,
+  add column queue       text;
+comment on table {{.schema}}.inbox_failures is 'events that a consumer is failing to handle, or has given up; a row does not count if the table inbox has the event, too';
+comment on column {{.schema}}.inbox_failures.failed_at is 'when the last attempt failed, or when the event was given up';
+comment on column {{.schema}}.inbox_failures.queue is 'the queue that the event came from, if it is given up and the consumer has named one';
+
+-- Records that the consumer has given the event up, so that operators can find it, and send it again. Call it after RabbitMQ has confirmed
+-- the dead letter, and before you acknowledge the message. It may be called twice, and without count_failure before it. queue is the queue
+-- that the message came from.
+--
+-- If the event arrives again, it has all its attempts again: the counts of failed attempts and of crashes begin anew.
+create function {{.schema}}.give_up(consumer text, event_id uuid, error text, queue text default null) returns void
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  insert into {{.schema}}.inbox_failures (consumer, event_id, last_error, is_given_up, queue)
+  values (give_up.consumer, give_up.event_id, left(coalesce(give_up.error, ''), 1000), true, nullif(give_up.queue, ''))
+  on conflict on constraint inbox_failures_pkey
+    do update set failed_at = now(), last_error = excluded.last_error, is_given_up = true, queue = excluded.queue;
+  delete from {{.schema}}.inbox_attempts a
+  where a.consumer = give_up.consumer and a.event_id = give_up.event_id
+$$;
+
+-- Counts a failed attempt, and returns the number of attempts so far. Call it in a new transaction, after the failed one was rolled back.
+-- The count remains if the message moves to another queue, and if the consumer or RabbitMQ restarts. It begins anew after give_up. The first
+-- 1,000 characters of error are kept.
+create or replace function {{.schema}}.count_failure(consumer text, event_id uuid, error text) returns integer
+language sql volatile set search_path = pg_catalog, pg_temp
+as $$
+  insert into {{.schema}}.inbox_failures as f (consumer, event_id, last_error)
+  values (count_failure.consumer, count_failure.event_id, left(coalesce(count_failure.error, ''), 1000))
+  on conflict on constraint inbox_failures_pkey
+    do update set attempts = case when f.is_given_up then 1 else f.attempts + 1 end,
+                  failed_at = now(), last_error = excluded.last_error, is_given_up = false, queue = null
+  returning attempts
+$$;
+
+-- Returns the smallest prefetch that leaves room for one message beside the failing events. Returns null if the consumer has to keep its
+-- usual prefetch, because all attempts of the last hour have ended, or because it receives events with ordering keys.
+create or replace function {{.schema}}.prefetch_after_crash(consumer text) returns bigint
+language sql stable set search_path = pg_catalog, pg_temp
+as $$
+  select 1 + count(*) from {{.schema}}.inbox_failures f
+  where f.consumer = prefetch_after_crash.consumer and f.failed_at > now() - interval '1 hour' and not f.is_given_up
+  having exists (select from {{.schema}}.inbox_attempts a
+                 where a.consumer = prefetch_after_crash.consumer and a.began_at > now() - interval '1 hour')
+     and not exists (select from {{.schema}}.inbox_ordered o where o.consumer = prefetch_after_crash.consumer)
+$$;
+
 -- ==== Functions that run as the owner ====
 --
 -- A body in quotes looks up its names whenever it runs. After a rename, somebody else may create a schema with the old name, and the body
@@ -44,7 +101,7 @@ execute (
   select string_agg(format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole), '; ')
   from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
   where nspname = {{.schema_literal}} and existing.proname = 'notify_relays'
-    and added.proname in ('require_own_name', 'require_valid'));
+    and added.proname in ('give_up', 'require_own_name', 'require_valid'));
 
 -- Wakes the relays at the commit of a transaction that has inserted events (docs/design.md, "The wake-up"). Transactions that notify commit
 -- one at a time, so only the one that gets the notifier's lock does. The others are found by the check that follows its notification.
