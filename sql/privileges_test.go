@@ -143,5 +143,6 @@ func allStatements() map[string]string {
 	add(sql.ForRelay("outbox"))
 	add(sql.ForOperators("outbox"))
 	add(sql.ForDoctor("outbox"))
+	all["ListEvents given up"] = sql.ForGivenUp("outbox").ListEvents
 	return all
 }

@@ -81,6 +81,7 @@ func templateData(schema string) map[string]any {
 		"clock_tolerance":          fmt.Sprint(ClockTolerance.Seconds(), " seconds"),
 		"application_name_literal": quoteLiteral(ApplicationName(schema, "")),
 		"shared_name_literal":      quoteLiteral(ApplicationName("*", "")),
+		"given_up":                 false, // see ForGivenUp
 		"commit_class":             commitLockClass,
 		"queued_flag":              "outbox_relay.queued." + inSetting + ".events",
 		"notifier_class":           notifierLockClass,

@@ -68,6 +68,8 @@ type OperatorStatements struct {
 	CountFollowing     string
 	RedeliveryWarnings string
 	ShowEvent          string
+	ShowConsumers      string
+	ShowRouting        string
 	ShowOwner          string
 	Redeliver          string
 	Discard            string
@@ -86,6 +88,14 @@ type OperatorStatements struct {
 
 // ForOperators returns the OperatorStatements for a schema.
 func ForOperators(schema string) *OperatorStatements { return load[OperatorStatements](schema) }
+
+// ForGivenUp is like ForOperators, but ListEvents and Preview select only events that a consumer has given up. A parameter could not do
+// this, because a statement that names the tables of the inbox needs privileges for them, and waits if a consumer has locked them.
+func ForGivenUp(schema string) *OperatorStatements {
+	data := templateData(schema)
+	data["given_up"] = true
+	return loadWith[OperatorStatements](data)
+}
 
 // DoctorStatements contains the SQL statements with which `outbox-relay doctor` looks for problems.
 type DoctorStatements struct {
@@ -106,8 +116,11 @@ func ForDoctor(schema string) *DoctorStatements { return load[DoctorStatements](
 var wordBoundary = regexp.MustCompile(`([^A-Z])([A-Z])`)
 
 // load returns a struct of type T, with a statement in each field that is a string.
-func load[T any](schema string) *T {
-	statements, data := new(T), templateData(schema)
+func load[T any](schema string) *T { return loadWith[T](templateData(schema)) }
+
+// loadWith is like load, but fills in the templates with data.
+func loadWith[T any](data map[string]any) *T {
+	statements := new(T)
 	for field, value := range reflect.ValueOf(statements).Elem().Fields() {
 		if value.Kind() == reflect.String {
 			value.SetString(render("statement/"+strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "${1}_$2"))+".sql", data))

@@ -2,20 +2,27 @@
        rejected and scheduled events have to be sorted for that. The statement must not be prepared, because its plan depends on the values.
          @by_sequence              true: sort by sequence number; false: search the primary key, by id
          @unpublished_only         if @by_sequence: whether to search the small indexes, and not events_finished
-         @lowest_id, @highest_id   the range of ids that can match */ -}}
+         @lowest_id, @highest_id   the range of ids that can match
+       In the statements of ForGivenUp, the inbox is searched instead of events_finished, and there is the parameter @given_up_by. */ -}}
 (select * from only {{.schema}}.events e
  where not @by_sequence::boolean and e.id between @lowest_id::uuid and @highest_id::uuid and {{template "filter.sql"}}
  order by {{template "order_by.sql" "e.id"}} limit @max_events)
 union all
+{{- if .given_up}}
+(select e.* {{template "given_up.sql" .}}
+   and {{template "filter.sql"}}
+ order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
+{{- else}}
 {{- /* An event is finished when its mark is written. That is never before published_at, but after an outage it can be much later. So only
        @published_since limits the search. The sequence number gives the order of each ordering key, which ids and times may not. */}}
 (select * from only {{.schema}}.events e
  where @by_sequence and not @unpublished_only::boolean and e.finished_at >= coalesce(@published_since::timestamptz, '-infinity')
    and {{template "filter.sql"}}
  order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
+{{- end}}
 union all
 (select * from only {{.schema}}.events e
- where @unpublished_only and @statuses && '{PENDING,PUBLISHING}' and e.waits_for = 'relay' and {{template "filter.sql"}}
+ where @unpublished_only::boolean and @statuses && '{PENDING,PUBLISHING}' and e.waits_for = 'relay' and {{template "filter.sql"}}
  order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
 union all
 (select * from only {{.schema}}.events e

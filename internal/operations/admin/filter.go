@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // FilterParams selects events. An event must match all fields that are set, so the zero value selects all events. The tags define
@@ -29,6 +30,8 @@ type FilterParams struct {
 
 	PublishedSince string `json:"published_since" name:"published-since" placeholder:"WHEN" help:"PUBLISHED, and last confirmed by RabbitMQ at this time or later, whenever it was created."`
 	PublishedUntil string `json:"published_until" name:"published-until" placeholder:"WHEN" help:"PUBLISHED, and last confirmed by RabbitMQ at this time or earlier."`
+
+	GivenUpBy string `json:"given_up_by" name:"given-up-by" placeholder:"CONSUMER" help:"Given up by this consumer, and not handled since. Its inbox must be in the outbox's schema."`
 }
 
 // Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the
@@ -63,7 +66,7 @@ func (e *ParamError) orNil() error {
 // Empty reports whether no parameter is given, so that every event matches.
 func (f *FilterParams) Empty() bool {
 	return len(f.Status) == 0 && !f.hasPublishingTime() &&
-		f.EventType+f.AggregateType+f.AggregateID+f.OrderingKey+f.Outcome+f.Error+f.Since+f.Until == ""
+		f.EventType+f.AggregateType+f.AggregateID+f.OrderingKey+f.Outcome+f.Error+f.Since+f.Until+f.GivenUpBy == ""
 }
 
 // Check returns a *ParamError if values are invalid.
@@ -103,17 +106,27 @@ func (f *FilterParams) statuses() (statuses []string) {
 	return statuses
 }
 
-// unpublishedOnly reports whether the filter excludes PUBLISHED events. Then the statements can use the small indexes events_new, events_due
-// and events_parked.
+// unpublishedOnly reports whether the filter excludes PUBLISHED events, and does not need the inbox. Then the statements can use the small
+// indexes events_new, events_due and events_parked.
 func (f *FilterParams) unpublishedOnly() bool {
-	return len(f.Status) > 0 && !slices.Contains(f.statuses(), string(event.Published))
+	return len(f.Status) > 0 && !slices.Contains(f.statuses(), string(event.Published)) && f.GivenUpBy == ""
 }
 
 // hasPublishingTime reports whether the filter selects by the time of publishing. Then the statements can use the index events_finished.
 func (f *FilterParams) hasPublishingTime() bool { return f.PublishedSince+f.PublishedUntil != "" }
 
 // sortsBySequence reports whether the events are sorted by their sequence numbers. Otherwise they are read from the primary key, by id.
-func (f *FilterParams) sortsBySequence() bool { return f.unpublishedOnly() || f.hasPublishingTime() }
+func (f *FilterParams) sortsBySequence() bool {
+	return f.unpublishedOnly() || f.hasPublishingTime() || f.GivenUpBy != ""
+}
+
+// statementsFor returns the statements that take the result of matchingArgs for a filter.
+func (o *Outbox) statementsFor(f FilterParams) *sql.OperatorStatements {
+	if f.GivenUpBy != "" {
+		return sql.ForGivenUp(o.schema)
+	}
+	return o.sql
+}
 
 // maxIDSkew is the assumed maximum difference between the time in an event's id and created_at, which is the time when the event's
 // transaction began.
@@ -134,7 +147,7 @@ func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.Str
 	if until.Valid && !hasNonV7IDs {
 		highest = idAt(until.Time.Add(maxIDSkew), 0xff)
 	}
-	return pgx.StrictNamedArgs{
+	args = pgx.StrictNamedArgs{
 		"statuses":       f.statuses(),
 		"event_type":     zeronull.Text(f.EventType),
 		"aggregate_type": zeronull.Text(f.AggregateType),
@@ -151,7 +164,12 @@ func (o *Outbox) matchingArgs(ctx context.Context, f FilterParams) (args pgx.Str
 
 		"unpublished_only": f.unpublishedOnly(), "lowest_id": lowest.String(), "highest_id": highest.String(),
 		"newest_first": nil, "max_events": nil, "after_id": nil, "after_sequence": nil,
-	}, hasNonV7IDs, err
+	}
+	if err == nil && f.GivenUpBy != "" {
+		args["given_up_by"] = f.GivenUpBy
+		err = o.checkInboxNotLocked(ctx)
+	}
+	return args, hasNonV7IDs, err
 }
 
 // idAt returns the lowest id for the millisecond of t if filler is 0, or the highest if filler is 0xff. An id of version 7 (RFC 9562)

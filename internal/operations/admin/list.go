@@ -69,8 +69,8 @@ func CheckLimit(limit int) error {
 var ErrCursor error = &ParamError{[]string{"the cursor does not belong to this list: repeat the filters that it was printed for"}}
 
 // List returns one page of the events that match the filter, the newest first unless p.OldestFirst is set. It sorts events by id, or by
-// sequence number if the filter excludes PUBLISHED events or has a time of publishing. If only few of many PUBLISHED events match, List is
-// slow, because it reads all of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
+// sequence number if the filter excludes PUBLISHED events, or has a time of publishing or a consumer. If only few of many PUBLISHED events
+// match, List is slow, because it reads all of them. A cursor is "i" and the id of the last event on a page, or "s" and its sequence number.
 func (o *Outbox) List(ctx context.Context, f FilterParams, p PageRequest) (*EventPage, error) {
 	return o.list(ctx, f, p, pgx.RowToStructByName[Event])
 }
@@ -93,7 +93,7 @@ func (o *Outbox) list(ctx context.Context, f FilterParams, p PageRequest, readEv
 		return nil, ErrCursor
 	}
 	list := &EventPage{Unordered: hasNonV7IDs}
-	if list.Events, err = query(ctx, o, o.sql.ListEvents, args, readEvent); err != nil {
+	if list.Events, err = query(ctx, o, o.statementsFor(f).ListEvents, args, readEvent); err != nil {
 		return nil, fmt.Errorf("listing events: %w", o.explain(ctx, err))
 	}
 	if len(list.Events) > p.Limit {

@@ -60,6 +60,9 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 	if err := o.countSelected(ctx, p); err != nil {
 		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
 	}
+	if c.Filter.GivenUpBy != "" {
+		p.Warnings = append(p.Warnings, GivenUpNote)
+	}
 	if p.Count == 0 {
 		return p, nil
 	}
@@ -68,9 +71,11 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(ctx, err))
 	}
 	if c.Action == "redeliver" {
-		if p.Warnings, err = o.redeliveryWarnings(ctx, p, ids, c.Queue); err != nil {
+		warnings, err := o.redeliveryWarnings(ctx, p, ids, c.Queue)
+		if err != nil {
 			return nil, fmt.Errorf("looking for what consumers may not expect: %w", o.explain(ctx, err))
 		}
+		p.Warnings = append(p.Warnings, warnings...)
 	}
 	for _, g := range p.Groups {
 		unchanged := g.Count - g.RedeliverablePending
@@ -148,7 +153,7 @@ func (o *Outbox) countSelected(ctx context.Context, p *Preview) error {
 		PreviewGroup
 		TotalCount int64
 	}
-	rows, err := query(ctx, o, o.sql.Preview, args, pgx.RowToStructByName[groupRow])
+	rows, err := query(ctx, o, o.statementsFor(p.Filter).Preview, args, pgx.RowToStructByName[groupRow])
 	for _, row := range rows {
 		p.Groups, p.Count = append(p.Groups, row.PreviewGroup), row.TotalCount
 	}

@@ -39,6 +39,10 @@ type Detail struct {
 	Pauses         []Pause         `json:"pauses"`             // the pauses that stop this event, or the one that it waits for
 	WaitingEvents  int             `json:"waiting_events"`     // number of events that wait for this one, at most MaxCountedWaiting
 
+	Destination   Destination     `json:"destination"`
+	Consumers     []ConsumerState `json:"consumers"`      // what the inbox knows, by the consumer's name; null if it can't be read
+	ConsumersNote string          `json:"consumers_note"` // which consumers the inbox can't know of, or why it can't be read
+
 	Timeline       []TimelineEntry `json:"timeline"`         // failed attempts, redeliveries and the discard, the oldest first
 	DroppedEntries int             `json:"timeline_dropped"` // number of old entries that were dropped to limit the timeline's length
 	Now            time.Time       `json:"now"`              // the time of the database's clock
@@ -139,6 +143,12 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	if err := d.readPauses(ctx, o); err != nil {
 		return nil, err
 	}
+	if err := d.readDestination(ctx, o); err != nil {
+		return nil, err
+	}
+	if err := d.readConsumers(ctx, o); err != nil {
+		return nil, err
+	}
 	whatNext, remedies := d.nextStep()
 	d.WhatNext, d.Remedies, d.Delay = whatNext, []setup.Remedy{}, d.measureDelay()
 	for _, r := range remedies {
@@ -176,11 +186,10 @@ func suggest(text, action string, id uuid.UUID) []setup.Remedy {
 
 // nextStep returns a sentence that says what will happen to the event, and what an operator can do.
 func (d *Detail) nextStep() (string, []setup.Remedy) {
-	redeliver, wait := "redeliver", cmp.Or(d.AvailableAt, &d.Now).Sub(d.Now)
-	if d.Queue != nil && plainName.MatchString(*d.Queue) {
-		redeliver += " --queue=" + *d.Queue
-	} else if d.Queue != nil {
-		redeliver += " --queue=QUEUE"
+	wait := cmp.Or(d.AvailableAt, &d.Now).Sub(d.Now)
+	redeliver := "redeliver"
+	if d.Queue != nil {
+		redeliver = redeliverTo(*d.Queue)
 	}
 	switch isPending := d.Status == event.Pending; {
 	case len(d.Pauses) > 0 && d.Earlier == nil:
@@ -204,7 +213,7 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it",
 			[]setup.Remedy{{Text: "to see the owner", Command: "outbox-relay status"}}
 	case d.Status == event.Published:
-		return "PUBLISHED: nothing more happens", suggest("to send it again", redeliver, d.ID)
+		return d.describePublished()
 	case d.Status == event.Failed && wait > 0:
 		return "FAILED: will be tried again by itself in " + FormatDuration(wait), suggest("to try at once", redeliver, d.ID)
 	case d.Status == event.Failed:

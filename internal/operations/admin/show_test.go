@@ -86,7 +86,7 @@ func TestWhatNext(t *testing.T) {
 		{b.event("PENDING", "waits_for", "'resume'", "waits_on", "'order.placed'"), "its pause has ended"},
 		{b.event("PUBLISHING"), "the next owner sends it"},
 		{b.event("PUBLISHING", "waits_for", "'key'", "waits_on", "'k'"), "the next owner sends it"},
-		{b.event("PUBLISHED"), "nothing more happens"},
+		{b.event("PUBLISHED"), "the relay does nothing more"},
 		{b.event("FAILED", "available_at", "now() + interval '90 minutes'"), "will be tried again by itself in 1h"},
 		{b.event("FAILED", "available_at", "now() + interval '1 microsecond'"), "tried again as soon as"},
 		{b.event("DEAD"), "will not be tried again [fix the cause, then: outbox-relay redeliver "},

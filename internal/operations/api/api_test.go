@@ -160,6 +160,19 @@ func TestRead(t *testing.T) {
 	s.want(200, "GET", "/api/events?ordering_key=order-8", "", `"events":[]`)
 }
 
+func TestGivenUpEvents(t *testing.T) {
+	t.Parallel()
+	s := newTestAPI(t, nil)
+	id := s.insertDead(2)[1]
+	if _, err := s.db.Exec(t.Context(), "select outbox.give_up('billing', $1, 'no total', 'invoices')", id); err != nil {
+		t.Fatal(err)
+	}
+	s.want(200, "GET", "/api/events/"+id, "", `"consumer":"billing","last_error":"no total","queue":"invoices","state":"given_up"`)
+	s.want(200, "GET", "/api/events?given_up_by=billing", "", id)
+	s.want(200, "GET", "/api/events?given_up_by=stock", "", `"events":[]`)
+	s.want(200, "POST", "/api/redeliver", `{"filter": {"given_up_by": "billing"}, "reason": "corrected"}`, `"done":1`)
+}
+
 func TestChange(t *testing.T) {
 	t.Parallel()
 	s := newTestAPI(t, nil)

@@ -15,7 +15,7 @@ import (
 // list returns the events that match the query parameters.
 func (s *server) list(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "status", "event_type", "aggregate_type", "aggregate_id", "ordering_key", "outcome", "error", "since", "until",
-		"published_since", "published_until", "limit", "after", "order")
+		"published_since", "published_until", "given_up_by", "limit", "after", "order")
 	if err != nil {
 		return nil, err
 	}
@@ -26,6 +26,7 @@ func (s *server) list(r *http.Request) (any, error) {
 		Status: q["status"], EventType: q.Get("event_type"), AggregateType: q.Get("aggregate_type"),
 		AggregateID: q.Get("aggregate_id"), OrderingKey: q.Get("ordering_key"), Outcome: q.Get("outcome"), Error: q.Get("error"),
 		Since: q.Get("since"), Until: q.Get("until"), PublishedSince: q.Get("published_since"), PublishedUntil: q.Get("published_until"),
+		GivenUpBy: q.Get("given_up_by"),
 	}, admin.PageRequest{After: q.Get("after"), Limit: readLimit(q), OldestFirst: q.Get("order") == "oldest"})
 }
 

@@ -62,6 +62,9 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 			notes += o.label() + "some ids are not of version 7, so this list is not in order of time; to see the newest events: --since 10m\n"
 		}
 	}
+	if c.GivenUpBy != "" {
+		notes += admin.GivenUpNote + "\n"
+	}
 	t.print(c.text(env), outboxes, "no such events")
 	fmt.Fprint(c.text(env), hint, notes)
 	return finish(env, c.Output, &c.OutboxFlags, outboxes, pages)

@@ -85,8 +85,9 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 	if d.WaitingEvents > 0 {
 		printLine("waiting", formatEventsWait(d.WaitingEvents)+" for this one, because of the same ordering key")
 	}
-	printLine("exchange", formatOptional(d.Exchange, "the relay's (--exchange)", "AMQP's default exchange"))
-	printLine("routing key", formatOptional(d.RoutingKey, "from the relay's template (--routing-key)", "empty"))
+	printLine("exchange", replaceControls(d.Destination.DescribeExchange()))
+	printLine("routing key", replaceControls(d.Destination.DescribeRoutingKey()))
+	printLine("", "("+replaceControls(d.Destination.Note)+")")
 	if d.Mandatory != nil {
 		printLine("mandatory", d.DescribeMandatory())
 	}
@@ -126,6 +127,7 @@ func printEvent(w io.Writer, d *admin.Detail) error {
 		return err
 	}
 	printTimeline(w, d)
+	printConsumers(w, d)
 	for _, part := range d.MessageParts() {
 		printMessagePart(w, part)
 	}
@@ -170,6 +172,21 @@ func printTimeline(w io.Writer, d *admin.Detail) {
 	}
 }
 
+// printConsumers prints what the inbox knows about the event.
+func printConsumers(w io.Writer, d *admin.Detail) {
+	if !d.MayHaveConsumers() {
+		return
+	}
+	fmt.Fprint(w, "\nconsumers\n")
+	for _, c := range d.Consumers {
+		fmt.Fprintf(w, "  %s  %s: %s\n", formatTimeAndAge(c.At, d.Now), replaceControls(c.Consumer), c.Describe())
+		if c.LastError != "" {
+			fmt.Fprintf(w, "      %s\n", replaceControls(c.LastError))
+		}
+	}
+	fmt.Fprintf(w, "  (%s)\n", replaceControls(d.ConsumersNote))
+}
+
 // printMessagePart prints the properties, the headers or the payload.
 func printMessagePart(w io.Writer, part admin.MessagePart) {
 	if part.Note != "" {
@@ -179,17 +196,6 @@ func printMessagePart(w io.Writer, part admin.MessagePart) {
 	for line := range strings.Lines(part.Text) {
 		fmt.Fprintf(w, "  %s\n", replaceControls(strings.TrimSuffix(line, "\n")))
 	}
-}
-
-// formatOptional returns *value, or ifNil if value is nil, or ifEmpty if *value is empty.
-func formatOptional(value *string, ifNil, ifEmpty string) string {
-	switch {
-	case value == nil:
-		return ifNil
-	case *value == "":
-		return ifEmpty
-	}
-	return replaceControls(*value)
 }
 
 // formatTimeAndAge formats a time in UTC, followed by "(5m10s ago)" or "(in 5m10s)".

@@ -48,6 +48,22 @@ func TestEvents(t *testing.T) {
 	b.want(400, "is a UUID")
 }
 
+func TestEventThatAConsumerHasGivenUp(t *testing.T) {
+	t.Parallel()
+	p := newTestPage(t)
+	id := p.insert(2, "PUBLISHED", "")[0]
+	p.exec("select outbox.give_up('billing & co', $1, '<no total>'), outbox.first_seen('stock', $1)", id)
+	p.exec(`insert into outbox.relays (instance, report) values ('host/1', '{"routing": {"exchange": "shop", "routing_key": "all"}}')`)
+	b := p.open("", nil).signIn(operatorToken)
+	b.get("events/" + id)
+	b.want(200, "PUBLISHED, but given up by", "given up after 1 attempt", "&lt;no total&gt;", "<dt>stock</dt><dd>handled",
+		"<dt>exchange</dt><dd>shop<", "<dt>routing key</dt><dd>all<", "computed from the settings that relay host/1 reported")
+	b.get(b.link(`href="([^"]+)">All events that it has given up`))
+	b.want(200, id)
+	b.get(b.link(`href="([^"]+)">Redeliver all that match`))
+	b.want(200, "Redeliver 1 event?")
+}
+
 func TestEvent(t *testing.T) {
 	t.Parallel()
 	p := newTestPage(t)

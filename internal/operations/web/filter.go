@@ -13,7 +13,7 @@ func readFilter(q url.Values) admin.FilterParams {
 	f := admin.FilterParams{
 		EventType: get("event_type"), AggregateType: get("aggregate_type"), AggregateID: get("aggregate_id"), OrderingKey: get("ordering_key"),
 		Outcome: get("outcome"), Error: get("error"), Since: get("since"), Until: get("until"),
-		PublishedSince: get("published_since"), PublishedUntil: get("published_until"),
+		PublishedSince: get("published_since"), PublishedUntil: get("published_until"), GivenUpBy: get("given_up_by"),
 	}
 	for _, status := range q["status"] {
 		if status != "" {
@@ -40,7 +40,7 @@ func filterValues(f admin.FilterParams) url.Values {
 	for name, value := range map[string]string{
 		"event_type": f.EventType, "aggregate_type": f.AggregateType, "aggregate_id": f.AggregateID, "ordering_key": f.OrderingKey,
 		"outcome": f.Outcome, "error": f.Error, "since": f.Since, "until": f.Until,
-		"published_since": f.PublishedSince, "published_until": f.PublishedUntil,
+		"published_since": f.PublishedSince, "published_until": f.PublishedUntil, "given_up_by": f.GivenUpBy,
 	} {
 		if value != "" {
 			q.Set(name, value)
