@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -19,6 +18,13 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 	{"outbox_writer", "insert on table events", "enqueue"},
 	{"outbox_operator", "select on table audit", "list, show, redeliver, discard"},
 	{"outbox_consumer", "insert on table inbox", "consume"},
+}
+
+// featurePrivileges contains the privileges that only one feature needs, by the role and the privilege, and says what can't be done without
+// each. A role lacks them after an upgrade, until the grants are run again. Its other commands work meanwhile.
+var featurePrivileges = map[string]string{
+	"outbox_operator: select on table inbox_failures": "see which events consumers have given up",
+	"outbox_consumer: execute on function give_up":    "record which events it gives up",
 }
 
 // checkPrivileges checks which commands of outbox-relay the current database role may run.
@@ -42,7 +48,16 @@ func (c *checker) checkPrivileges(ctx context.Context, check string) error {
 	var allowed []string
 	healthy := true
 	for _, entry := range commandRoles {
-		missing := slices.DeleteFunc(needed[entry.role], func(name string) bool { return granted[name] })
+		var missing []string
+		for _, name := range needed[entry.role] {
+			switch feature := featurePrivileges[entry.role+": "+name]; {
+			case granted[name]:
+			case feature == "":
+				missing = append(missing, name)
+			case granted[entry.typicalPrivilege]:
+				c.warn(check, fmt.Sprintf("role %s can't %s: it lacks %s", user, feature, name), grantRemedy)
+			}
+		}
 		switch {
 		case len(missing) == 0:
 			allowed = append(allowed, entry.commands)
