@@ -11,7 +11,8 @@
 //	FAILED     -> PUBLISHING   A relay has claimed the event again.
 //	PUBLISHING -> PUBLISHING   The next owner of the outbox has claimed the event. This costs no attempt.
 //
-// Operators redeliver events (PUBLISHED, FAILED, DEAD -> PENDING) and discard them (PENDING, FAILED, DEAD -> DISCARDED, which is final).
+// Operators redeliver events (PUBLISHED, FAILED, DEAD -> PENDING), correct them (FAILED, DEAD -> PENDING), and discard them
+// (PENDING, FAILED, DEAD -> DISCARDED, which is final).
 package event
 
 import (

@@ -26,6 +26,7 @@ begin
 
   -- The migration has done this, but a dump without privileges (pg_dump --no-acl) loses it.
   revoke execute on function outbox.notify_relays, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume from public;
+  revoke execute on function outbox.correct from public;
 
   -- For services that produce events. They may insert events, directly or with enqueue(), but may set only the columns that are meant for
   -- producers. They may cancel scheduled events, but can't read events.
@@ -45,8 +46,8 @@ begin
   grant select, update on sequence outbox.heartbeat to outbox_relay;
   grant execute on function outbox.extend_timeline to outbox_relay;
 
-  -- For people on call. They may read events and insert a test event. They redeliver, discard, pause and resume with functions that run with
-  -- the rights of the schema's owner.
+  -- For people on call. They may read events and insert a test event. They redeliver, correct, discard, pause and resume with functions that
+  -- run with the rights of the schema's owner.
   grant usage on schema outbox to outbox_operator;
   grant select on sequence outbox.events_sequence_seq, outbox.heartbeat to outbox_operator;
   grant insert (id, aggregate_type, aggregate_id, event_type, payload, headers, routing_key, exchange, content_type, available_at, ordering_key, bulk,
@@ -55,6 +56,7 @@ begin
   grant select on outbox.events, outbox.schema_version, outbox.audit, outbox.inbox, outbox.relays, outbox.owner, outbox.pauses to outbox_operator;
   grant select on outbox.inbox_failures to outbox_operator;
   grant execute on function outbox.uuid_v7, outbox.enqueue, outbox.cancel, outbox.redeliver, outbox.discard, outbox.pause, outbox.resume to outbox_operator;
+  grant execute on function outbox.correct to outbox_operator;
 
   -- For consumers. They record in the inbox which events they have handled, and prune the inbox.
   grant usage on schema outbox to outbox_consumer;

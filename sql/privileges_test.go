@@ -86,6 +86,8 @@ begin
   assert outbox.cancel(ids[1]) = 'cancelled';
   update outbox.events set status = 'DEAD' where id = ids[2];
   assert (select done from outbox.redeliver(ids[2:2], why));
+  update outbox.events set status = 'DEAD' where id = ids[2];
+  assert (select done from outbox.correct(ids[2:2], why, key, key, '{"a": 1}'::pg_catalog.jsonb, '{"type": "a"}'::pg_catalog.jsonb));
   assert (select done from outbox.discard(ids[2:2], why));
   assert outbox.pause(key, why) and outbox.resume(key, why);
   perform outbox.begin_attempt(key, ids[1], ids[2]);

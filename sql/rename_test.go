@@ -29,6 +29,7 @@ func TestFunctionsThatRunAsTheOwnerRefuseAfterARename(t *testing.T) {
 		"cancel":    "cancel(" + id + ")",
 		"redeliver": "redeliver(array[" + id + "], 'why')",
 		"discard":   "discard(array[" + id + "], 'why')",
+		"correct":   "correct(array[" + id + "], 'why', exchange => 'e')",
 		"pause":     "pause(null, 'why')",
 		"resume":    "resume(null, 'why')",
 	}

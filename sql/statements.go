@@ -73,6 +73,7 @@ type OperatorStatements struct {
 	ShowOwner          string
 	Redeliver          string
 	Discard            string
+	Correct            string
 	Pause              string
 	Resume             string
 	ListPauses         string

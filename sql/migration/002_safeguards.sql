@@ -317,3 +317,145 @@ begin atomic
   )
   select exists (select from removed);
 end $$;
+
+-- ==== Correcting events ====
+--
+-- An event that is inserted in place of a wrong one would come after the later events of its ordering key. So operators correct the row.
+
+alter table {{.schema}}.audit
+  drop constraint if exists audit_action_check,
+  add constraint audit_action_check check (action in ('redeliver', 'discard', 'pause', 'resume', 'correct')),
+  add column correction jsonb,
+  add column old_values json; -- not jsonb, for the same reason as the headers of events
+comment on column {{.schema}}.audit.correction is 'the parameters of the function correct that say what to change; null for other actions';
+comment on column {{.schema}}.audit.old_values is 'an array with an object for each corrected event: its id, and the changed columns as they were before';
+
+-- Returns a JSON object with changed members, or null if no member is left. Anything else than an object counts as an empty one.
+--   new_names   the new name for each old name; a renamed member replaces one that has this name already
+--   members     the members to set after that; JSON's null removes a member
+-- The other values keep their text, so their numbers keep their digits.
+create function {{.schema}}.patch_object(object json, new_names jsonb, members jsonb) returns json
+language sql stable parallel safe set search_path = pg_catalog, pg_temp
+as $$
+  select json_object_agg(name, value) filter (where not is_removed)
+  from (
+    select distinct on (name) name, value, is_removed
+    from (
+      select key as name, value::json as value, value = 'null' as is_removed, 1 as priority, 0 as position
+      from jsonb_each(members)
+      union all
+      select coalesce(new_names->>key, key), value, false, case when new_names->>key is not null then 2 else 3 end, ordinality
+      from json_each(case when json_typeof(object) = 'object' then object end) with ordinality
+    ) candidates
+    order by name, priority, position desc -- if the object has a name twice, the last one counts, as it does for the relay
+  ) chosen
+$$;
+
+-- Changes the messages of FAILED and DEAD events, and sends them again, with the same ids. The number of attempts starts at 0 again. It also
+-- changes held events, because those behind a wrong event often have the same fault. They go on waiting for their turn.
+--   exchange, routing_key   the new values
+--   headers, properties     objects with the members to set; JSON's null removes a member, and all others stay
+--   renamed_properties      an object with the new name for each old name, for properties whose values differ from event to event
+-- A parameter that is null changes nothing. Returns one row for each event: whether it was corrected, and if not, why.
+--
+-- The order is safe, because sequence and holds_key stay as they are: an event that has held its key goes on holding it until it is
+-- published. And no relay records an outcome of the old message for the new one:
+--   - The function leaves an event alone that is claimed, or that a claim or a mark has locked.
+--   - A claim that has found the old row, but not locked it yet, skips the event, and reads it again.
+--   - If somebody has made an event FAILED or DEAD by hand while it was in flight, the function ends its claim, as redeliver does.
+execute $$ create function {{.schema}}.correct(
+  ids                uuid[],
+  reason             text,
+  exchange           text    default null,
+  routing_key        text    default null,
+  headers            jsonb   default null,
+  properties         jsonb   default null,
+  renamed_properties jsonb   default null,
+  os_user            text    default null,
+  bulk               boolean default false -- whether the events give way to live ones even if there are at most 100
+) returns table (event_id uuid, done boolean, remark text)
+language sql security definer set search_path = pg_catalog, pg_temp set enable_bitmapscan = off set jit = off
+begin atomic
+  select {{.schema}}.require_own_name({{.table_literal}}::regclass);
+  select {{.schema}}.require_reason(reason);
+  select {{.schema}}.require_valid(num_nonnulls(exchange, routing_key, headers, properties, renamed_properties) > 0,
+    'say what to correct: exchange, routing_key, headers, properties or renamed_properties'::text);
+  select {{.schema}}.require_valid(octet_length(exchange) <= 255 and octet_length(routing_key) <= 255,
+    'an exchange and a routing key have at most 255 bytes'::text);
+  select {{.schema}}.require_valid(
+    jsonb_typeof(headers) = 'object' and jsonb_typeof(properties) = 'object' and jsonb_typeof(renamed_properties) = 'object',
+    'headers, properties and renamed_properties must be JSON objects'::text);
+  select {{.schema}}.wake_relays();
+  select pg_current_xact_id(); -- before the clock is read (docs/design.md, "The frontier")
+  with clock as materialized (
+    select clock_timestamp() as began
+  ), given as materialized (
+    select g.id, min(g.position) as position from unnest(ids) with ordinality as g (id, position) group by g.id
+  ), locked as materialized (
+    select e.* from given g cross join lateral (
+      select e.id, e.status, e.exchange, e.routing_key, e.headers, e.properties, e.timeline from only {{.schema}}.events e
+      where e.id = g.id and (e.status in ('FAILED', 'DEAD') or e.status = 'PENDING' and e.waits_for = 'key' and e.claim_expires_at is null)
+      for update skip locked) e -- so that this function does not wait for a relay
+  ), corrected as materialized (
+    select l.id, l.status = 'PENDING' as is_held,
+           coalesce(correct.exchange, l.exchange) as exchange,
+           coalesce(correct.routing_key, l.routing_key) as routing_key,
+           case when correct.headers is null then l.headers::json
+                else {{.schema}}.patch_object(l.headers::json, null::jsonb, correct.headers) end as headers,
+           case when correct.properties is null and correct.renamed_properties is null then l.properties
+                else {{.schema}}.patch_object(l.properties, correct.renamed_properties, correct.properties) end as properties,
+           {{.schema}}.extend_timeline(l.timeline, jsonb_build_object(
+             'at', clock_timestamp(), 'outcome', 'corrected', 'by', session_user, 'os_user', os_user, 'text', reason)) as timeline
+    from locked l
+  ), still_held as (
+    update only {{.schema}}.events e
+    set exchange = c.exchange, routing_key = c.routing_key, headers = c.headers, properties = c.properties, timeline = c.timeline
+    from corrected c
+    where e.id = c.id and c.is_held
+  ), sent_again as (
+    update only {{.schema}}.events e
+    set exchange = c.exchange, routing_key = c.routing_key, headers = c.headers, properties = c.properties, timeline = c.timeline,
+        -- The rest is as in redeliver. But an event that was redelivered to only one queue still goes only there.
+        status = 'PENDING', waits_on = null,
+        waits_for = case when correct.bulk or (select cardinality(ids)) > 100 then 'capacity' else 'time' end,
+        attempts = 0, takeovers = 0, redeliveries = e.redeliveries + 1,
+        available_at = (select began from clock), due_at = (select began from clock),
+        held_at = null, claimed_at = null, wake = null, claim_id = null, claim_expires_at = null
+    from corrected c
+    where e.id = c.id and not c.is_held
+  ), audited as (
+    insert into {{.schema}}.audit (action, os_user, reason, event_ids, correction, old_values)
+    select 'correct', correct.os_user, correct.reason, array_agg(l.id),
+           jsonb_build_object('exchange', correct.exchange, 'routing_key', correct.routing_key, 'headers', correct.headers,
+                              'properties', correct.properties, 'renamed_properties', correct.renamed_properties),
+           json_agg((
+             select json_object_agg(v.name, v.value)
+             from (values ('id', to_json(l.id), true),
+                          ('exchange', to_json(l.exchange), correct.exchange is not null),
+                          ('routing_key', to_json(l.routing_key), correct.routing_key is not null),
+                          ('headers', l.headers::json, correct.headers is not null),
+                          ('properties', l.properties, correct.properties is not null or correct.renamed_properties is not null)
+                  ) v (name, value, is_changed)
+             where v.is_changed))
+    from locked l having count(*) > 0
+  ), answers as materialized (
+    select g.id, g.position, coalesce(g.id in (select l.id from locked l), false) as is_done from given g
+  )
+  select a.id, a.is_done,
+         case when a.is_done then null
+              when e.id is null then 'there is no such event'
+              when e.status = 'PENDING' and e.waits_for <> 'key' then 'it is PENDING, but not held: wait for the outcome'
+              when e.status = 'PUBLISHING' then 'it is PUBLISHING: a relay is sending it, wait for the outcome'
+              when e.status = 'PUBLISHED' then 'it is PUBLISHED: RabbitMQ has it'
+              when e.status = 'DISCARDED' then 'it is DISCARDED, and that is final'
+              else 'a relay is working on it at this moment: try again' end as remark
+  from answers a left join only {{.schema}}.events e on e.id = a.id
+  order by a.position;
+end $$;
+revoke execute on function {{.schema}}.correct from public;
+
+-- The function must run with the rights of the owner, and not with those of a superuser who runs this migration.
+execute (
+  select string_agg(format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole), '; ')
+  from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
+  where nspname = {{.schema_literal}} and existing.proname = 'notify_relays' and added.proname in ('patch_object', 'correct'));

@@ -1,9 +1,10 @@
--- Counts the events that the commands redeliver and discard would change, in groups of the same type and status.
+-- Counts the events that the commands redeliver, correct and discard would change, in groups of the same type and status.
 --   @event_ids    the events to count; null: all of fragment/matching.sql
 --   @max_groups   maximum number of groups
 -- Returns one row for each group (admin.PreviewGroup). total_count counts all events, also if there are more groups.
 select e.event_type as type, e.status, count(*) as count, min(e.created_at) as oldest, max(e.created_at) as newest,
        count(*) filter (where e.status = 'PENDING' and (e.waits_for = 'destination' or e.available_at = 'infinity')) as redeliverable_pending,
+       count(*) filter (where e.status = 'PENDING' and e.waits_for = 'key') as held,
        (sum(count(*)) over ())::int8 as total_count
 from (select * from ({{template "matching.sql" .}}) e where @event_ids::text[] is null
       union all

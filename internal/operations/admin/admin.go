@@ -1,6 +1,6 @@
 // Package admin lets operators, the people on call, see the status of the outbox and its relays, and work with events: list them, show what
-// happened to each, redeliver them (send them again), or discard them. It does not print anything; the commands, the HTTP API and the
-// operations page show the results.
+// happened to each, redeliver them (send them again), correct or discard them. It does not print anything; the commands, the HTTP API and
+// the operations page show the results.
 //
 // The package changes events only through SQL functions of the schema, which can also be called with psql. These functions do not change an
 // event that a relay has claimed, and they record each change in the audit table.

@@ -14,7 +14,7 @@ import (
 type AuditEntry struct {
 	ID        int64
 	At        time.Time
-	Action    string      // redeliver, discard, pause or resume
+	Action    string      // redeliver, correct, discard, pause or resume
 	EventType *string     // the type that was paused or resumed; nil for the whole outbox, and for other actions
 	DBUser    string      // the operator's database role
 	OSUser    *string     // the operator's user name on the client machine; nil if it is unknown

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +23,7 @@ import (
 
 // Request is what all changes by operators have in common.
 type Request struct {
-	Action string `json:"-"`       // redeliver or discard for a Change; pause or resume for a PauseChange
+	Action string `json:"-"`       // redeliver, correct or discard for a Change; pause or resume for a PauseChange
 	Reason string `json:"reason"`  // saved in the audit table, and in the timeline of each event
 	By     string `json:"by"`      // the operator's name, saved in addition to the database role
 	DryRun bool   `json:"dry_run"` // whether the operator only wants a preview, which needs no reason
@@ -36,13 +37,16 @@ func (r *Request) check(e *ParamError) {
 	e.require(max(len(r.Reason), len(r.By)) <= maxTextLength, fmt.Sprintf("the reason and the name must be shorter, at most %d bytes", maxTextLength))
 }
 
-// Change is a request to redeliver or discard events. Several goroutines may apply it to different outboxes, which then share its rate.
+// Change is a request to redeliver, correct or discard events. Several goroutines may apply it to different outboxes, which then share its
+// rate.
 type Change struct {
 	Request
 	IDs    []string     `json:"ids"`    // the events, in the order in which they are redelivered
 	Filter FilterParams `json:"filter"` // selects the events if there are no IDs
 	Rate   float64      `json:"rate"`   // maximum number of events to redeliver per second, or 0 for no limit
 	Queue  *string      `json:"queue"`  // the only queue that gets redelivered events; nil for all that are bound for them
+
+	Correction *Correction `json:"-"` // nil unless Action is correct
 
 	mu          sync.Mutex
 	nextBatchAt time.Time // when Rate allows the next batch
@@ -51,23 +55,31 @@ type Change struct {
 // Check returns a *ParamError if the change is invalid. Preview and Apply call it, too.
 func (c *Change) Check() error {
 	e := c.Filter.check()
-	e.require(changeableStatuses[c.Action] != nil, "choose what to do: redeliver or discard")
+	if c.Correction != nil {
+		c.Correction.check(e)
+	} else {
+		e.require(c.Action == "redeliver" || c.Action == "discard", "choose what to do: redeliver or discard")
+	}
 	e.require(len(c.IDs) > 0 || !c.Filter.Empty(), "choose at least one event: give ids, or a filter such as the status DEAD")
 	e.require(len(c.IDs) == 0 || c.Filter.Empty(), "give either ids or a filter, not both")
 	e.require(!slices.ContainsFunc(c.IDs, func(id string) bool { return uuid.Validate(id) != nil }), "an event's id is a UUID")
 	e.require(c.Rate >= 0 && c.Rate <= 1e6, "the rate must be a number of events per second, such as 100")
 	e.require(c.Queue == nil || len(*c.Queue) >= 1 && len(*c.Queue) <= 255, "queue must be the name of a queue, with 1 to 255 bytes")
-	e.require(c.Action != "discard" || c.Rate == 0 && c.Queue == nil, "a rate and a queue are only for redeliver")
+	e.require(c.Action == "redeliver" || c.Rate == 0 && c.Queue == nil, "a rate and a queue are only for redeliver")
 	c.check(e)
 	return e.orNil()
 }
 
 // Question returns the question that confirms the change of count events.
 func (c *Change) Question(count int64) string {
-	if c.Action == "discard" {
-		return "Discard " + english.Plural(int(count), "event", "") + " for good?"
+	events := english.Plural(int(count), "event", "")
+	switch c.Action {
+	case "discard":
+		return "Discard " + events + " for good?"
+	case "correct":
+		return "Correct and send " + events + "?"
 	}
-	return "Send again " + english.Plural(int(count), "event", "") + c.describeOptions() + "?"
+	return "Send again " + events + c.describeOptions() + "?"
 }
 
 // Describe returns lines that sum up the result of the change.
@@ -75,9 +87,13 @@ func (c *Change) Describe(r Result) (text string) {
 	for _, remark := range r.Remarks {
 		text += fmt.Sprintf("not changed: %s: %s\n", remark.ID, remark.Error)
 	}
-	if text += english.Plural(int(r.Changed), "event", ""); c.Action == "discard" {
+	text += english.Plural(int(r.Changed), "event", "")
+	switch c.Action {
+	case "discard":
 		text += " discarded\n"
-	} else {
+	case "correct":
+		text += " will be sent as corrected\n"
+	default:
 		text += " will be sent again" + c.describeOptions() + "\n"
 	}
 	if r.Skipped > 0 {
@@ -107,7 +123,7 @@ type Result struct {
 // Done returns the number of events that have been handled.
 func (r Result) Done() int64 { return r.Changed + r.Unchanged }
 
-// Remark is a row of the SQL functions redeliver and discard.
+// Remark is a row of the SQL functions redeliver, correct and discard.
 type Remark struct {
 	ID      uuid.UUID `json:"id"`
 	Changed bool      `json:"-"`
@@ -128,12 +144,12 @@ const (
 	maxRemarks = 100
 	// batchSize is the maximum number of events that are changed in one transaction, which takes some tens of milliseconds.
 	batchSize = 1000
-	// A redelivery of more than maxLiveRedelivery events gives way to live events. The SQL function redeliver has the same limit.
+	// A redelivery of more than maxLiveRedelivery events gives way to live events. The SQL functions have the same limit.
 	maxLiveRedelivery = 100
 )
 
-// Apply redelivers or discards the events that Preview has selected. It changes up to a thousand events in one transaction, with a rate only
-// those of one second, and then calls progress. After an error, or if ctx is done, the remaining events are not changed.
+// Apply changes the events that Preview has selected. It changes up to a thousand events in one transaction, with a rate only those of one
+// second, and then calls progress. After an error, or if ctx is done, the remaining events are not changed.
 func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress func(Result)) (Result, error) {
 	r := Result{Remarks: []Remark{}}
 	if err := c.Check(); err != nil {
@@ -141,8 +157,19 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 	}
 	statement, size := o.sql.Discard, batchSize
 	args := pgx.StrictNamedArgs{"reason": c.Reason, "os_user": zeronull.Text(c.By), "statuses": s.Filter.statuses()}
-	if c.Action == "redeliver" {
-		statement, args["queue"], args["bulk"], args["rate"] = o.sql.Redeliver, c.Queue, s.Count > maxLiveRedelivery, nil
+	oldestFirst := false
+	switch c.Action {
+	case "redeliver":
+		statement = o.sql.Redeliver
+		args["queue"] = c.Queue
+		args["bulk"] = s.Count > maxLiveRedelivery
+		args["rate"] = nil
+		oldestFirst = true
+	case "correct":
+		statement = o.sql.Correct
+		maps.Copy(args, c.Correction.args())
+		args["bulk"] = s.Count > maxLiveRedelivery
+		oldestFirst = !s.mayHaveHeldEvents()
 	}
 	if c.Rate > 0 {
 		size, args["rate"] = int(min(max(c.Rate, 1), batchSize)), c.Rate
@@ -159,7 +186,7 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 	refused := func(id string, err error) {
 		r.add(Remark{ID: uuid.MustParse(id), Error: "the database refuses to change it: " + err.Error()})
 	}
-	err := o.forEachBatch(ctx, s, size, c.Action == "redeliver", func(ids []string) error {
+	err := o.forEachBatch(ctx, s, size, oldestFirst, func(ids []string) error {
 		if err := c.waitForTurn(ctx, len(ids)); err != nil {
 			return err
 		}
@@ -179,7 +206,7 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 // forEachBatch splits the selected events into batches of up to size events, and calls change with the ids of each batch.
 //
 // A discard must begin with the newest event. Each transaction releases the events that waited for the discarded ones, so in another order
-// relays would send events that are about to be discarded.
+// relays would send events that are about to be discarded. The same holds for a correction that includes held events.
 func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, oldestFirst bool, change func(ids []string) error) (err error) {
 	page := PageRequest{Limit: maxLimit, OldestFirst: oldestFirst} // large, because PostgreSQL may read all remaining events for each page
 	for ids := s.IDs; ; {

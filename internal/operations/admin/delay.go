@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/outbox-relay/outbox-relay/event"
 )
@@ -91,7 +92,8 @@ func (d *Detail) explainLateClaim() string {
 	return ""
 }
 
-// failedBefore reports whether an earlier attempt did not publish the event. Attempts before the last redelivery do not count.
+// failedBefore reports whether an earlier attempt did not publish the event. Attempts before the last redelivery or correction do
+// not count.
 func (d *Detail) failedBefore() bool {
-	return len(d.Timeline) > 0 && d.Timeline[len(d.Timeline)-1].Outcome != "redelivered"
+	return len(d.Timeline) > 0 && !slices.Contains([]string{"redelivered", "corrected"}, d.Timeline[len(d.Timeline)-1].Outcome)
 }

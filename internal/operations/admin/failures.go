@@ -27,6 +27,9 @@ type FailureGroup struct {
 	Example Event        // the oldest event of the group
 	Filter  FilterParams // selects the events of the group
 	Remedy  string       // what an operator can do
+
+	CorrectCommand  string // corrects the events with the error Cause; empty if a correction can't help them
+	NeedsCorrection bool   // whether a redelivery would only make these events DEAD again
 }
 
 const (
@@ -87,7 +90,10 @@ func scanFailures(row pgx.CollectableRow) (FailureGroup, error) {
 		Cause: cmp.Or(text, "the error was not saved"), Outcome: outcome, Status: r.Status, Events: r.Events,
 		Truncated: r.Truncated, OldestCreatedAt: r.Oldest, NewestCreatedAt: r.Newest, Example: r.Event,
 		Filter: FilterParams{Status: []string{string(r.Status)}, Outcome: outcome, Error: strings.TrimSpace(text)},
-		Remedy: remedy(outcome, r.Status, text),
+		Remedy: remedy(outcome, &r.Event),
+
+		CorrectCommand:  suggestGroupCorrection(&r.Event, strings.TrimSpace(text)),
+		NeedsCorrection: r.NeedsCorrection(),
 	}, err
 }
 
@@ -119,8 +125,12 @@ func merge(groups []FailureGroup) FailureGroup {
 	return g
 }
 
-// remedy returns a text that says what an operator can do about events with the given last outcome, status and error.
-func remedy(outcome string, status event.Status, lastError string) string {
+// remedy returns a text that says what an operator can do about events that have failed like example, with the given last outcome.
+func remedy(outcome string, example *Event) string {
+	if example.NeedsCorrection() {
+		return "These events can't be sent as they are. Correct them in their place, so that they go before the later ones of their " +
+			"ordering keys. Correct their producer, too."
+	}
 	const afterOutage = " The relay sends the events by itself as soon as it can."
 	var firstStep string
 	switch outcome {
@@ -130,11 +140,11 @@ func remedy(outcome string, status event.Status, lastError string) string {
 	case event.Unsent.String(), event.Unknown.String():
 		return "Check that RabbitMQ is running, and that the relay can connect to it." + afterOutage
 	case event.Unsendable.String():
-		return "These events can't be sent as they are. Insert corrected events, and discard these; or if the error names a setting, " +
-			"raise it and redeliver them."
+		return "These events can't be sent as they are. Raise the setting that the error names, or UPDATE the wrong column as the owner of " +
+			"the schema, and then redeliver them. Or discard them."
 	case event.Returned.String():
 		firstStep = "Start the consumer that declares the queue, or bind a queue to this exchange with this routing key."
-		if strings.HasPrefix(lastError, "there is no queue") { // it was sent directly to a queue, so no binding is missing
+		if e := example.LastError; e != nil && strings.HasPrefix(*e, "there is no queue") { // sent directly to a queue, so no binding is missing
 			firstStep = "Start the consumer that declares the queue, or create the queue."
 		}
 	case event.ClosedChannel.String():
@@ -144,8 +154,12 @@ func remedy(outcome string, status event.Status, lastError string) string {
 	default:
 		firstStep = "Correct the cause that the error names."
 	}
-	if status == event.Dead {
-		return firstStep + " Then redeliver the events."
+	text := firstStep + " The relay then sends the events with their next attempt, or at once if you redeliver them."
+	if example.Status == event.Dead {
+		text = firstStep + " Then redeliver the events."
 	}
-	return firstStep + " The relay then sends the events with their next attempt, or at once if you redeliver them."
+	if reroutingFlag(example.LastError) != "" {
+		text += " If their exchange or routing key is wrong, use the command correct instead."
+	}
+	return text
 }

@@ -80,7 +80,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 	if g := groups[0]; g.Example.ID != oldest || g.NewestCreatedAt.Sub(g.OldestCreatedAt) < time.Hour || !strings.Contains(g.Remedy, "bind a queue") {
 		t.Errorf("%+v", g)
 	}
-	if !strings.HasSuffix(groups[2].Remedy, "Then redeliver the events.") {
+	if !strings.Contains(groups[2].Remedy, "Then redeliver the events.") {
 		t.Error(groups[2].Remedy)
 	}
 	if groups, err := b.Failures(t.Context(), 1); err != nil || len(groups) != 1 || groups[0].Events != 4 {

@@ -23,7 +23,7 @@ type FilterParams struct {
 	AggregateType string   `json:"aggregate_type" name:"aggregate-type" placeholder:"TYPE" help:"Type of the aggregate, such as order."`
 	AggregateID   string   `json:"aggregate_id" name:"aggregate-id" placeholder:"ID" help:"Id of the aggregate."`
 	OrderingKey   string   `json:"ordering_key" name:"ordering-key" placeholder:"KEY" help:"Ordering key of the event."`
-	Outcome       string   `json:"outcome" name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, taken_over, redelivered or discarded; or none, if the timeline is empty."`
+	Outcome       string   `json:"outcome" name:"outcome" placeholder:"OUTCOME" help:"Last entry of the event's timeline, which the command show prints: nacked, returned, refused, impossible, unknown, unsent, taken_over, redelivered, corrected or discarded; or none, if the timeline is empty."`
 	Error         string   `json:"error" name:"error" placeholder:"TEXT" help:"Part of the event's last error, in upper or lower case."`
 	Since         string   `json:"since" name:"since" placeholder:"WHEN" help:"Created at this time or later: 2026-05-04T13:00:00Z, 2026-05-04, or 90m for 90 minutes ago."`
 	Until         string   `json:"until" name:"until" placeholder:"WHEN" help:"Created at this time or earlier, in the same formats."`
@@ -37,7 +37,7 @@ type FilterParams struct {
 // Outcomes are the valid values of FilterParams.Outcome: the results of an attempt to publish (see event.Verdict), other entries in the
 // timeline of an event, such as redelivered, and noOutcome.
 var Outcomes = []string{
-	"nacked", "returned", "refused", "impossible", "unknown", "unsent", "taken_over", "redelivered", "discarded", noOutcome,
+	"nacked", "returned", "refused", "impossible", "unknown", "unsent", "taken_over", "redelivered", "corrected", "discarded", noOutcome,
 }
 
 // noOutcome selects events whose timeline is empty.

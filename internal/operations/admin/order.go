@@ -11,9 +11,10 @@ import (
 
 // EarlierEvent is an event for which a later event with the same ordering key waits.
 type EarlierEvent struct {
-	ID     uuid.UUID    `json:"id"`
-	Status event.Status `json:"status"`
-	Type   string       `json:"event_type"`
+	ID        uuid.UUID    `json:"id"`
+	Status    event.Status `json:"status"`
+	Type      string       `json:"event_type"`
+	LastError *string      `json:"last_error"`
 }
 
 // describeWait returns a sentence that says for which earlier event this held event waits, and what an operator can do.
@@ -25,11 +26,12 @@ func (d *Detail) describeWait() (string, []setup.Remedy) {
 	text := fmt.Sprintf("PENDING: waits for event %s, which has the same ordering key and is %s", earlier.ID, earlier.Status)
 	switch {
 	case earlier.Status == event.Dead:
-		return text, append(suggest("fix the cause, then", "redeliver", earlier.ID), suggest("or give that one up", "discard", earlier.ID)...)
+		return text, suggestForDead(earlier.ID, earlier.LastError, "redeliver", "that one")
 	case len(d.Pauses) > 0:
 		return d.describePauses(text + "; ")
 	case earlier.Status == event.Failed:
-		return text + "; that one will be tried again by itself", suggest("to try it at once", "redeliver", earlier.ID)
+		return text + "; that one will be tried again by itself",
+			append(suggest("to try it at once", "redeliver", earlier.ID), suggestRerouting(earlier.ID, earlier.LastError, "that one")...)
 	}
 	return text, nil
 }

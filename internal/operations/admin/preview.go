@@ -19,7 +19,12 @@ type Selection struct {
 	Count  int64        `json:"count"`
 }
 
-// Preview describes the selected events before they are redelivered or discarded.
+// mayHaveHeldEvents reports whether the selection allows the status of held events.
+func (s *Selection) mayHaveHeldEvents() bool {
+	return len(s.Filter.Status) == 0 || slices.Contains(s.Filter.statuses(), string(event.Pending))
+}
+
+// Preview describes the selected events before they are changed.
 type Preview struct {
 	Selection
 	Groups    []PreviewGroup `json:"groups"`    // one for each event type and status, the largest first
@@ -36,14 +41,20 @@ type PreviewGroup struct {
 	Newest time.Time    `json:"newest"`
 	// RedeliverablePending is the number of PENDING events that a redelivery sends: they wait for their destination, or are never due.
 	RedeliverablePending int64 `json:"-"`
+	// Held is the number of PENDING events that wait for an earlier one with their ordering key. A correction changes them.
+	Held int64 `json:"-"`
 }
 
 // Preview warns if a later event of the same aggregate is already PUBLISHED, because consumers would get the events in the wrong order. To
 // find this out, it reads at most maxLaterEvents later events.
 const maxLaterEvents = 100_000
 
-// changeableStatuses contains the statuses of the events that each action can change, besides PreviewGroup.RedeliverablePending.
-var changeableStatuses = map[string][]string{"redeliver": {"PUBLISHED", "FAILED", "DEAD"}, "discard": {"PENDING", "FAILED", "DEAD"}}
+// changeableStatuses contains the statuses of the events that each action can change, besides PreviewGroup.RedeliverablePending and Held.
+var changeableStatuses = map[string][]string{
+	"redeliver": {"PUBLISHED", "FAILED", "DEAD"},
+	"correct":   {"FAILED", "DEAD"},
+	"discard":   {"PENDING", "FAILED", "DEAD"},
+}
 
 // Preview selects and counts the events of a change. It warns about events that would not be changed. Before a redelivery, it also warns
 // about problems that consumers may have, for example because they have already handled an event.
@@ -70,21 +81,30 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 	if p.Following, err = queryRow(ctx, o, o.sql.CountFollowing, args, pgx.RowTo[int]); err != nil {
 		return nil, fmt.Errorf("counting events that wait for the selected ones: %w", o.explain(ctx, err))
 	}
-	if c.Action == "redeliver" {
-		warnings, err := o.redeliveryWarnings(ctx, p, ids, c.Queue)
+	if c.Action != "discard" {
+		warnings, err := o.redeliveryWarnings(ctx, p, ids, c)
 		if err != nil {
 			return nil, fmt.Errorf("looking for what consumers may not expect: %w", o.explain(ctx, err))
 		}
 		p.Warnings = append(p.Warnings, warnings...)
 	}
+	if c.Action == "correct" && p.Following > 0 {
+		p.Warnings = append(p.Warnings, "the events that follow are not corrected. If they have the same fault, select them, too: "+
+			"--status DEAD --status FAILED --status PENDING, with --event-type or --ordering-key instead of an id or --error")
+	}
 	for _, g := range p.Groups {
 		unchanged := g.Count - g.RedeliverablePending
+		whyPending := ", and they do not wait for their destination"
+		if c.Action == "correct" {
+			unchanged = g.Count - g.Held
+			whyPending = ", and they are not held"
+		}
 		if slices.Contains(changeableStatuses[c.Action], string(g.Status)) || unchanged == 0 {
 			continue
 		}
 		warning := fmt.Sprintf("%d of type %s would stay as they are: %s", unchanged, g.Type, g.Status)
 		if g.Status == event.Pending {
-			warning += ", and they do not wait for their destination"
+			warning += whyPending
 		}
 		p.Warnings = append(p.Warnings, warning)
 	}
@@ -99,7 +119,7 @@ func (o *Outbox) selectEvents(ctx context.Context, c *Change) (s Selection, ids 
 	f := c.Filter
 	if f.Status = f.statuses(); f.Status == nil {
 		f.Status = changeableStatuses[c.Action]
-	} else if c.Action == "discard" && slices.ContainsFunc(f.Status, func(status string) bool { return status != "PUBLISHED" }) {
+	} else if c.Action != "redeliver" && slices.ContainsFunc(f.Status, func(status string) bool { return status != "PUBLISHED" }) {
 		f.Status = slices.DeleteFunc(f.Status, func(status string) bool { return status == "PUBLISHED" }) // so that List sorts by sequence
 	}
 	ids, next, err := o.listIDs(ctx, f, PageRequest{Limit: maxLimit, OldestFirst: true})
@@ -174,7 +194,7 @@ type redeliveryRisks struct {
 
 // redeliveryWarnings returns warnings about events that consumers would handle a second time, or after newer events. It also warns if
 // events would reach other queues than the user may expect. It checks only the events in ids.
-func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []string, queue *string) ([]string, error) {
+func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []string, c *Change) ([]string, error) {
 	// The statement reads the inbox, which any consumer can lock for as long as it likes.
 	if err := checkTablesNotLocked(ctx, o.db, o.schema, []string{"inbox"}, false); err != nil {
 		return nil, err
@@ -185,9 +205,13 @@ func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []strin
 		return nil, err
 	}
 	warnings := []string{}
-	if queue != nil {
-		warnings = append(warnings, fmt.Sprintf("if RabbitMQ has no queue %q, the events will fail, and their last error will say so", *queue))
-	} else if risks.SingleQueueCount > 0 {
+	switch {
+	case c.Queue != nil:
+		warnings = append(warnings, fmt.Sprintf("if RabbitMQ has no queue %q, the events will fail, and their last error will say so", *c.Queue))
+	case risks.SingleQueueCount > 0 && c.Action == "correct":
+		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and still go only there, "+
+			"whatever their exchange and routing key are", risks.SingleQueueCount, *risks.ExampleQueue))
+	case risks.SingleQueueCount > 0:
 		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and have not "+
 			"reached it: unless you name it again, each queue that is bound for them gets them", risks.SingleQueueCount, *risks.ExampleQueue))
 	}

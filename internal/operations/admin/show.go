@@ -50,7 +50,7 @@ type Detail struct {
 	Remedies       []setup.Remedy  `json:"remedies"`         // what an operator can do
 }
 
-// TimelineEntry is a failed attempt, a redelivery or a discard.
+// TimelineEntry is a failed attempt, a redelivery, a correction or a discard.
 type TimelineEntry struct {
 	Number  int        `json:"n"` // position in the timeline, including dropped entries; the first is 1
 	At      time.Time  `json:"at"`
@@ -215,15 +215,14 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 	case d.Status == event.Published:
 		return d.describePublished()
 	case d.Status == event.Failed && wait > 0:
-		return "FAILED: will be tried again by itself in " + FormatDuration(wait), suggest("to try at once", redeliver, d.ID)
+		return "FAILED: will be tried again by itself in " + FormatDuration(wait),
+			append(suggest("to try at once", redeliver, d.ID), suggestRerouting(d.ID, d.LastError, "it")...)
 	case d.Status == event.Failed:
-		return "FAILED: will be tried again as soon as a relay can", nil
+		return "FAILED: will be tried again as soon as a relay can", suggestRerouting(d.ID, d.LastError, "it")
 	case d.Status == event.Dead && d.Outcome != nil && *d.Outcome == event.Unsendable.String():
-		return "DEAD: it can't be sent as it is, and another attempt would not help",
-			append(suggest("if the error names a setting, raise it, then", redeliver, d.ID),
-				suggest("otherwise insert a corrected event instead, then", "discard", d.ID)...)
+		return "DEAD: it can't be sent as it is, and another attempt would not help", suggestForDead(d.ID, d.LastError, redeliver, "it")
 	case d.Status == event.Dead:
-		return "DEAD: will not be tried again", append(suggest("fix the cause, then", redeliver, d.ID), suggest("or give it up", "discard", d.ID)...)
+		return "DEAD: will not be tried again", suggestForDead(d.ID, d.LastError, redeliver, "it")
 	case d.Status == event.Discarded:
 		return "DISCARDED: will not be sent, and will be deleted after the retention", nil
 	}

@@ -99,7 +99,7 @@ var meanings = map[event.Status]string{
 	event.Publishing: "claimed by a relay",
 	event.Published:  "confirmed by RabbitMQ",
 	event.Failed:     "the relay will try again",
-	event.Dead:       "will not be tried again until an operator redelivers it",
+	event.Dead:       "will not be tried again until an operator redelivers or corrects it",
 	event.Discarded:  "will not be sent: discarded or cancelled",
 }
 

@@ -26,12 +26,18 @@ type RedeliverCommand struct {
 	Queue *string `name:"queue" placeholder:"NAME" help:"Send the events only to this queue; if not given, to each queue that is bound for them."`
 }
 
+// CorrectCommand changes the messages of FAILED, DEAD and held events, and makes relays publish them.
+type CorrectCommand struct {
+	admin.Correction `group:"What to change:"`
+	ChangeFlags
+}
+
 // DiscardCommand marks events as DISCARDED, so that no relay publishes them.
 type DiscardCommand struct {
 	ChangeFlags
 }
 
-// ChangeFlags are the arguments and flags that the commands redeliver and discard share.
+// ChangeFlags are the arguments and flags that the commands redeliver, correct and discard share.
 type ChangeFlags struct {
 	IDs    []string `arg:"" optional:"" name:"id" help:"Event ids. Without ids, the filters select the events."`
 	Filter `group:"Which events:"`
@@ -47,12 +53,17 @@ func (c *RedeliverCommand) Run(ctx context.Context, env *Env) error {
 	return c.run(ctx, env, &admin.Change{Request: admin.Request{Action: "redeliver"}, Rate: c.Rate, Queue: c.Queue})
 }
 
+// Run corrects the selected events.
+func (c *CorrectCommand) Run(ctx context.Context, env *Env) error {
+	return c.run(ctx, env, &admin.Change{Request: admin.Request{Action: "correct"}, Correction: &c.Correction})
+}
+
 // Run discards the selected events.
 func (c *DiscardCommand) Run(ctx context.Context, env *Env) error {
 	return c.run(ctx, env, &admin.Change{Request: admin.Request{Action: "discard"}})
 }
 
-// changeOutput is the JSON output of the commands redeliver and discard for one outbox.
+// changeOutput is the JSON output of the commands redeliver, correct and discard for one outbox.
 type changeOutput struct {
 	Preview *admin.Preview `json:"preview"`
 	admin.Result
@@ -79,6 +90,9 @@ func (c *ChangeFlags) run(ctx context.Context, env *Env, change *admin.Change) e
 	})
 	printDatabase(c.text(env), outboxes)
 	total := printPreviews(c.text(env), outboxes, outputs)
+	if change.Correction != nil && total > 0 {
+		fmt.Fprintln(c.text(env), "the correction:", change.Correction.Describe())
+	}
 	var toChange []*outbox
 	for o, output := range succeeded(outboxes, outputs) {
 		if !c.DryRun && (output.Preview.Count > 0 || len(c.IDs) > 0) { // with ids, the result says which events do not exist

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 // ListCommand lists events, or with --held the ordering keys whose events wait for a FAILED or a DEAD event.
@@ -79,7 +80,9 @@ func (c *ListCommand) listHeld(ctx context.Context, env *Env, outboxes []*outbox
 			t.add(o, k.OrderingKey, k.EventID, k.Status, admin.FormatDuration(event.ToDuration(k.Age)), formatWaitingCount(k.WaitingEvents),
 				truncate(orEmpty(k.LastError), maxErrorLength))
 			hint = fmt.Sprintf("\nFAILED events are tried again by themselves. To see why an event failed: %s %s\n", o.suggest("show"), k.EventID)
-			if k.Status == event.Dead {
+			if command := admin.SuggestCorrection(k.EventID, k.LastError); k.Status == event.Dead && command != "" {
+				deadHint = fmt.Sprintf("DEAD events are not. To correct one in its place: %s\n", setup.AddOutboxFlag(command, o.name, o.schema))
+			} else if k.Status == event.Dead {
 				deadHint = fmt.Sprintf("DEAD events are not. Fix the cause, then: %s %s --reason WHY (or give it up: %s %[2]s --reason WHY)\n",
 					o.suggest("redeliver"), k.EventID, o.suggest("discard"))
 			}

@@ -24,6 +24,7 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 // each. A role lacks them after an upgrade, until the grants are run again. Its other commands work meanwhile.
 var featurePrivileges = map[string]string{
 	"outbox_operator: select on table inbox_failures": "see which events consumers have given up",
+	"outbox_operator: execute on function correct":    "correct events",
 	"outbox_consumer: execute on function give_up":    "record which events it gives up",
 }
 

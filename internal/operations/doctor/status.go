@@ -117,6 +117,9 @@ func judgeEvents(s *admin.Status, failures []admin.FailureGroup) (f findings) {
 			last.Cause = fmt.Sprintf("%s (%s, the oldest inserted %s ago)", g.Cause, count(int64(g.Events), "event"),
 				admin.FormatDuration(event.ToDuration(g.Example.Age)))
 			last.Remedy.Text = g.Remedy
+			if g.NeedsCorrection {
+				last.Remedy.Command = g.CorrectCommand
+			}
 			if slices.ContainsFunc(failures[i+1:], func(g admin.FailureGroup) bool { return g.Status == status }) {
 				last.Cause += "; the rest have other causes"
 			}

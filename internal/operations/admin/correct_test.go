@@ -1,0 +1,130 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/outbox-relay/outbox-relay/event"
+)
+
+func withCorrection(c *Change, correction Correction) *Change {
+	c.Correction = &correction
+	return c
+}
+
+func TestCorrectionChangesOnlyFailedDeadAndHeldEvents(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	dead := b.event("DEAD", "ordering_key", "'k'", "attempts", "20")
+	held := b.held("k")
+	failed := b.event("FAILED", "redeliver_to_queue", "'billing'")
+	locked := b.event("FAILED")
+	heldInFlight := b.event("PENDING", "waits_for", "'key'", "claim_expires_at", "now()") // its status was set back by hand
+	if _, err := b.connect().Exec(t.Context(), `begin; select from "o""ut'box".events where id = '`+locked.String()+`' for update`); err != nil {
+		t.Fatal(err)
+	}
+	ids := []uuid.UUID{dead, held, failed, locked, heldInFlight, b.event("PENDING"), b.event("PUBLISHING"), b.event("PUBLISHED"), b.event("DISCARDED"), {}}
+	remarks := b.apply(withCorrection(byIDs("correct", ids...), Correction{Exchange: new("")}))
+	for i, want := range []string{"done", "done", "done", "try again", "try again", "not held", "PUBLISHING", "PUBLISHED", "DISCARDED", "no such event"} {
+		if !strings.Contains(remarks[i], want) {
+			t.Errorf("event %d: %q, want %q", i, remarks[i], want)
+		}
+	}
+	got := one[[]string](b, `select array(
+		select concat_ws(' ', status, waits_for, holds_key, attempts, redeliveries, available_at <= now(), timeline->-1->>'outcome', redeliver_to_queue)
+		from events where exchange = '' order by sequence)`)
+	want := []string{"PENDING time t 0 1 t corrected", "PENDING key t 0 0 t corrected", "PENDING time f 0 1 t corrected billing"}
+	if !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestCorrectionKeepsTheRestAndAuditsTheOldValues(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	const headers = `{"CC": "a", "big": 1e131071, "price": 1.50}`
+	const properties = `{"correlationId": "a", "correlation_id": "b", "typo": 1, "priority": 2}`
+	whole := b.event("DEAD", "exchange", "'shop'", "routing_key", "'old'", "headers", "'"+headers+"'", "properties", "'"+properties+"'")
+	noObject := b.event("DEAD", "headers", "'null'", "properties", "'[1]'")
+	b.apply(withCorrection(byIDs("correct", whole, noObject), Correction{
+		RoutingKey: new("new"), Headers: map[string]string{"tenant": "acme"}, RemovedHeaders: []string{"CC"},
+		RemovedProperties: []string{"typo"}, RenamedProperties: map[string]string{"correlationId": "correlation_id"},
+	}))
+	for id, want := range map[uuid.UUID]string{
+		whole:    `shop|new|{"big":1e131071,"price":1.50,"tenant":"acme"}|{"correlation_id":"a","priority":2}`,
+		noObject: `new|{"tenant":"acme"}`,
+	} {
+		got := one[string](b, "select replace(concat_ws('|', exchange, routing_key, headers, properties), ' ', '') from events where id = $1", id)
+		if got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+	got := one[string](b, `select concat_ws('|', action, reason, correction->>'routing_key', old->'exchange', old->>'routing_key', old->'headers', old->'properties')
+		from audit, json_array_elements(old_values) old where old->>'id' = $1`, whole.String())
+	if want := "correct|why|new|old|" + headers + "|" + properties; got != want {
+		t.Errorf("the audit has %s, want %s", got, want)
+	}
+}
+
+// Otherwise relays would send held events before their batch has corrected them.
+func TestCorrectionReleasesHeldEventsOnlyAfterTheyAreCorrected(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.event("DEAD", "ordering_key", "'k'")
+	b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, waits_for, waits_on, holds_key)
+		select 'a', '1', 'e', '{}', 'k', 'key', 'k', true from generate_series(1, $1)`, batchSize)
+	correction := Correction{RoutingKey: new("new")}
+	p := b.preview(withCorrection(byFilter("correct", FilterParams{OrderingKey: "k"}), correction))
+	if p.Count != 1 || len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "--status PENDING") {
+		t.Errorf("without a status: %d events, %q", p.Count, p.Warnings)
+	}
+	change := withCorrection(byFilter("correct", withStatus(event.Dead, event.Pending)), correction)
+	p = b.preview(change)
+	r := b.applyTo(change, p.Selection, func() {
+		if !one[bool](b, "select bool_or(status = 'DEAD') or bool_and(routing_key is not null) from events") {
+			t.Error("the DEAD event is released too early")
+		}
+	})
+	if r.Changed != batchSize+1 || len(p.Warnings) > 0 {
+		t.Errorf("%+v, %q", r, p.Warnings)
+	}
+}
+
+func TestWrongCorrectionsAreRefused(t *testing.T) {
+	t.Parallel()
+	for want, correction := range map[string]*Correction{
+		"choose what to do":   nil,
+		"say what to correct": {},
+		"255 bytes":           {RoutingKey: new(strings.Repeat("ä", 128))},
+		"0 to 255":            {Properties: map[string]string{"priority": "high"}},
+		"is not one of":       {RenamedProperties: map[string]string{"a": "b"}},
+	} {
+		change := byIDs("correct", uuid.New())
+		change.Correction = correction
+		if err := change.Check(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	b := newBench(t)
+	for _, arguments := range []string{"'', exchange => 'e'", "'why'", "'why', routing_key => repeat('ä', 128)", "'why', headers => '[]'"} {
+		if _, err := b.conn.Exec(t.Context(), "select correct('{}', "+arguments+")"); err == nil || !strings.Contains(err.Error(), "22023") {
+			t.Errorf("%s: %v", arguments, err)
+		}
+	}
+}
+
+// Operators copy the command into a shell, and producers choose the names of properties.
+func TestSuggestedCorrectionContainsNoTextOfAProducer(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"$(reboot)", "a b", "--yes", "a'b"} {
+		e := &Event{Status: event.Dead, LastError: new(`its property "` + name + `" is not one of priority`)}
+		for _, command := range []string{SuggestCorrection(e.ID, e.LastError), suggestGroupCorrection(e, *e.LastError)} {
+			if strings.Contains(command, name) || !strings.Contains(command, "--remove-property NAME") {
+				t.Error(command)
+			}
+		}
+	}
+}
