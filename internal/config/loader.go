@@ -152,7 +152,8 @@ func (l *Loader) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 			return value, nil
 		}
 	}
-	if v, ok := l.fileValues[flag.Name]; ok {
+	// A flag without a variable is no setting, even if it has the name of one, as --routing-key of the command correct has.
+	if v, ok := l.fileValues[flag.Name]; ok && len(flag.Envs) > 0 {
 		l.origins[flag.Name] = v.origin
 		return v.text, nil
 	}
