@@ -13,7 +13,7 @@ with marks as materialized (
 ), marked as (
   update only {{.schema}}.events e
   set status = m.status, waits_for = m.waits_for, waits_on = nullif(m.waits_on, ''), holds_key = m.holds_key, wake = m.wake,
-      attempts = e.attempts - (m.status = 'PENDING')::int, takeovers = case when m.status = 'DEAD' then e.takeovers else 0 end,
+      attempts = e.attempts - (m.status = 'PENDING')::int, takeovers = case when m.status in ('DEAD', 'PUBLISHED') then e.takeovers else 0 end,
       claim_id = case when m.status = 'PUBLISHED' then e.claim_id end, claim_expires_at = null, term = null,
       -- cancel reads from a null that the event was never sent. An event with a timeline has had an attempt before this claim.
       claimed_at = case when m.waits_for <> 'schedule' or e.timeline is not null then e.claimed_at end,
