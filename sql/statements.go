@@ -102,6 +102,7 @@ func ForGivenUp(schema string) *OperatorStatements {
 type DoctorStatements struct {
 	DoctorServer         string
 	DoctorTable          string
+	DoctorOrder          string
 	DoctorObjects        string
 	DoctorSequence       string
 	AdvanceSequence      string

@@ -90,6 +90,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, opts Options, notifications *N
 		c.run(ctx, "dead rows", c.checkDeadRows)
 		c.run(ctx, "oldest transaction", c.checkVacuum)
 		c.run(ctx, setup.SequenceCheck, c.checkSequencePosition)
+		c.run(ctx, "order", c.checkOrder)
 		c.run(ctx, "events", c.checkEvents)
 	}
 	return c.findings, nil
