@@ -86,15 +86,7 @@ func TestFrameworks(t *testing.T) {
 			if after := o.count(columns); after != before {
 				t.Errorf("the ORM's migration left %d of the outbox's %d columns", after, before)
 			}
-			runProgram(t, dir, writer.env(), command+" rollback")
-			if n := o.count("select count(*) from outbox.events"); n != 0 {
-				t.Errorf("%d events after a rollback", n)
-			}
-			runProgram(t, dir, writer.env(), command+" commit")
-			if n := o.count(`select count(*) from orders o join outbox.events e on e.aggregate_id = o.id::text and e.xmin = o.xmin
-				where event_type = 'order.placed' and payload::jsonb = '{"total": 99}'`); n != 1 {
-				t.Errorf("the order's transaction has enqueued %d right events, want 1", n)
-			}
+			checkRecipe(t, &o, func(action string) *program { return startProgram(t, dir, writer.env(), command+" "+action) })
 		})
 	}
 
@@ -123,20 +115,89 @@ func TestFrameworks(t *testing.T) {
 	}
 }
 
-// runProgram runs a command line in dir, and returns its standard output. If the program hangs, runProgram kills it and its children.
-func runProgram(t *testing.T, dir string, env []string, command string) string {
+// checkRecipe checks a program that adds 10 to the total of order 42, and enqueues an event with the new total. start starts it with the
+// argument commit or rollback.
+func checkRecipe(t *testing.T, o *outbox, start func(action string) *program) {
 	t.Helper()
+	o.exec("insert into orders (id, total) values (42, 100)")
+	start("rollback").wait()
+	if n := o.count("select count(*) from outbox.events"); n != 0 {
+		t.Errorf("%d events after a rollback", n)
+	}
+
+	// Another writer has the order's lock, and adds its event only when the program waits for that lock. If the program has added its own
+	// event by then, that one has the lower sequence number, although it is committed later.
+	other := o.connect()
+	stacktest.Exec(t, other, "begin; update orders set total = total + 1")
+	p := start("commit")
+	o.eventually("the program waits for the order", func() bool { return p.hasEnded() || o.isBlocking(other) })
+	stacktest.Exec(t, other, `select outbox.enqueue('order', 42, 'order.changed', '{"total": 101}', ordering_key => 'order/42'); commit`)
+	p.wait()
+
+	var totals string
+	must(t, o.pool.QueryRow(t.Context(), `select string_agg(payload->>'total', ', ' order by sequence) from outbox.events
+		where aggregate_id = '42' and event_type = 'order.changed' and ordering_key = 'order/42'`).Scan(&totals))
+	if totals != "101, 111" {
+		t.Errorf("by their sequence numbers the events have the totals %s, want 101, 111", totals)
+	}
+	if n := o.count("select count(*) from orders o join outbox.events e on e.xmin = o.xmin where total = 111"); n != 1 {
+		t.Errorf("the transaction that has set the total to 111 has enqueued %d events, want 1", n)
+	}
+}
+
+// program is a run of a command line.
+type program struct {
+	t       *testing.T
+	command string
+	ended   chan struct{}
+
+	// These are complete when ended is closed.
+	stdout, stderr stacktest.Buffer
+	err            error
+}
+
+// startProgram starts a command line in dir. If the program hangs or outlives the test, it is killed with its children.
+func startProgram(t *testing.T, dir string, env []string, command string) *program {
+	p := &program{t: t, command: command, ended: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(t.Context(), stacktest.Timeout)
-	defer cancel()
-	var stderr stacktest.Buffer
 	args := strings.Fields(command)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stderr = dir, env, &stderr
+	cmd.Dir = dir
+	cmd.Env = env
+	cmd.Stdout = &p.stdout
+	cmd.Stderr = &p.stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", command, err, out, tail(stderr.String(), 60))
+	go func() {
+		defer close(p.ended)
+		defer cancel()
+		p.err = cmd.Run()
+	}()
+	t.Cleanup(func() { <-p.ended })
+	return p
+}
+
+func (p *program) hasEnded() bool {
+	select {
+	case <-p.ended:
+		return true
+	default:
+		return false
 	}
-	return string(out)
+}
+
+// wait waits for the end of the program, which has to succeed, and returns its standard output.
+func (p *program) wait() string {
+	p.t.Helper()
+	<-p.ended
+	if p.err != nil {
+		p.t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", p.command, p.err, p.stdout.String(), tail(p.stderr.String(), 60))
+	}
+	return p.stdout.String()
+}
+
+// runProgram runs a command line in dir, and returns its standard output.
+func runProgram(t *testing.T, dir string, env []string, command string) string {
+	t.Helper()
+	return startProgram(t, dir, env, command).wait()
 }

@@ -10,8 +10,11 @@ async function main (action) {
   if (action === 'rollback') dataSource.subscribers.push({ beforeTransactionCommit: () => process.exit() })
 
   await dataSource.transaction(async (manager) => {
-    const order = await manager.save(Order, { id: 42, total: 99 })
-    await manager.query("SELECT outbox.enqueue('order', $1, 'order.placed', $2)", [order.id, JSON.stringify({ total: order.total })])
+    const order = await manager.findOneOrFail(Order, { where: { id: 42 }, lock: { mode: 'pessimistic_write' } })
+    order.total += 10
+    await manager.save(Order, order)
+    await manager.query("SELECT outbox.enqueue('order', $1, 'order.changed', $2, ordering_key => $3)",
+      [order.id, JSON.stringify({ total: order.total }), `order/${order.id}`])
   })
 }
 

@@ -29,6 +29,9 @@ if sys.argv[1] == "migrate":
     sys.exit()
 
 with transaction.atomic(), connection.cursor() as cursor:
-    order = Order.objects.create(id=42, total=99)
-    cursor.execute("SELECT outbox.enqueue('order', %s, 'order.placed', %s)", [order.id, json.dumps({"total": order.total})])
+    order = Order.objects.select_for_update().get(id=42)
+    order.total += 10
+    order.save()
+    cursor.execute("SELECT outbox.enqueue('order', %s, 'order.changed', %s, ordering_key => %s)",
+                   [order.id, json.dumps({"total": order.total}), f"order/{order.id}"])
     transaction.set_rollback(sys.argv[1] == "rollback")

@@ -33,11 +33,10 @@ if sys.argv[1] == "migrate":
     sys.exit()
 
 with Session(engine) as session, session.begin():
-    order = Order(id=42, total=99)
-    session.add(order)
-    session.flush()  # generates ids, and locks changed rows before the event is inserted
+    order = session.get(Order, 42, with_for_update=True)  # for a new order: session.add(order), and then session.flush()
+    order.total += 10
     session.execute(
-        text("SELECT outbox.enqueue('order', :id, 'order.placed', :payload, headers => :headers)"),
-        {"id": order.id, "payload": json.dumps({"total": order.total}), "headers": None})
+        text("SELECT outbox.enqueue('order', :id, 'order.changed', :payload, ordering_key => :key, headers => :headers)"),
+        {"id": order.id, "payload": json.dumps({"total": order.total}), "key": f"order/{order.id}", "headers": None})
     if sys.argv[1] == "rollback":
         session.rollback()

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 
 	"github.com/outbox-relay/outbox-relay/outbox"
 )
@@ -17,13 +19,15 @@ import (
 // Order is a row of the table orders.
 type Order struct{ ID, Total int }
 
-func placeOrder(ctx context.Context, db *gorm.DB) error {
+func changeOrder(ctx context.Context, db *gorm.DB) error {
 	return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		if err := tx.Create(&Order{ID: 42, Total: 99}).Error; err != nil {
+		order := Order{ID: 42}
+		if err := tx.Model(&order).Clauses(clause.Returning{}).Update("total", gorm.Expr("total + 10")).Error; err != nil {
 			return err
 		}
 		return outbox.EnqueueSQL(ctx, tx.Statement.ConnPool.(gorm.Tx), outbox.Event{
-			AggregateType: "order", AggregateID: "42", EventType: "order.placed", Payload: []byte(`{"total": 99}`),
+			AggregateType: "order", AggregateID: "42", EventType: "order.changed", OrderingKey: "order/42",
+			Payload: fmt.Appendf(nil, `{"total": %d}`, order.Total),
 		})
 	})
 }
@@ -39,10 +43,10 @@ func main() {
 	case "migrate":
 		err = db.AutoMigrate(&Order{})
 	case "commit":
-		err = placeOrder(context.Background(), db)
+		err = changeOrder(context.Background(), db)
 	case "rollback":
 		tx := db.Begin()
-		err = placeOrder(context.Background(), tx)
+		err = changeOrder(context.Background(), tx)
 		err = errors.Join(err, tx.Rollback().Error)
 	}
 	if err != nil {
