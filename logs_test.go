@@ -18,7 +18,9 @@ import (
 type line struct{ level, keys string }
 
 // messageArgument contains the functions that log, and which of their arguments is the message.
-var messageArgument = map[string]int{"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "CountEvents": 1, "Resolve": 1}
+var messageArgument = map[string]int{
+	"Debug": 0, "Info": 0, "Warn": 0, "Error": 0, "Log": 2, "logFailure": 1, "CountEvents": 1, "CountFailure": 1, "Resolve": 1,
+}
 
 // packages are those that `outbox-relay run` consists of.
 var packages = []string{
@@ -91,7 +93,7 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 			return true
 		}
 		at, ok := messageArgument[method.Sel.Name]
-		if !ok || len(call.Args) <= at || slices.Contains([]string{"logFailure", "CountEvents", "flush"}, within) {
+		if !ok || len(call.Args) <= at || within == "logFailure" {
 			return true
 		}
 		message := literal(call.Args[at])
@@ -106,6 +108,8 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 			first, keys = at+3, ofEvent
 		case "CountEvents": // its arguments before the keys are the cause and the number of events
 			first, keys = at+3, []string{"events"}
+		case "CountFailure": // its argument before the keys is the cause
+			first, keys = at+2, []string{"failures"}
 		}
 		for i := first; i < len(call.Args); i += 2 {
 			keys = append(slices.Clip(keys), literal(call.Args[i]))
@@ -125,7 +129,7 @@ func readLogging(t *testing.T, file string, lines map[string]line) {
 }
 
 // ofEvent contains the keys that logFailure logs.
-var ofEvent = strings.Fields("events event_type error event_id aggregate_id attempt outcome claim_id")
+var ofEvent = strings.Fields("failures event_type error event_id aggregate_id ordering_key attempt outcome claim_id")
 
 // level returns the level of a call, or "" if that is not a constant.
 func level(method string, call *ast.CallExpr) string {

@@ -87,7 +87,9 @@ func (t *term) recordFailure(f *flight) {
 	switch {
 	case mark.Status == event.Dead:
 		t.opts.Metrics.Dead.WithLabelValues(mark.Outcome).Inc()
-		t.logFailure(slog.LevelError, "event is DEAD, will not be retried", throttle.Cause{Detail: cause.Detail}, f)
+		t.eventLog.CountEvents(slog.LevelError, "event is DEAD, will not be retried", throttle.Cause{Detail: cause.Detail}, 1,
+			"event_type", f.Type, "error", mark.Error, "event_id", f.ID, "aggregate_id", f.AggregateID, "ordering_key", f.OrderingKey,
+			"attempt", f.Attempt, "outcome", mark.Outcome, "claim_id", mark.ClaimID)
 	case mark.Status == event.Failed:
 		t.logFailure(slog.LevelWarn, "event failed, will be retried", cause, f, "retry_in", mark.Delay.Round(time.Millisecond))
 	case f.outcome.TimedOut:
@@ -95,15 +97,15 @@ func (t *term) recordFailure(f *flight) {
 	case mark.WaitsFor == scanner.ForDestination:
 		t.logFailure(slog.LevelWarn, "a queue rejects messages: its events wait, no attempt is spent, one is tried at a time", cause, f)
 	default:
-		t.eventLog.CountEvents(slog.LevelInfo, "events handed back, no attempt spent", throttle.Cause{}, 1)
+		t.logFailure(slog.LevelInfo, "events handed back, no attempt spent", throttle.Cause{}, f)
 	}
 }
 
-// logFailure logs an event that was not published. more contains further log keys and values.
+// logFailure logs an event that was not published, and will be tried again. more contains further log keys and values.
 func (t *term) logFailure(level slog.Level, message string, cause throttle.Cause, f *flight, more ...any) {
-	t.eventLog.CountEvents(level, message, cause, 1, append([]any{
-		"event_type", f.Type, "error", f.mark.Error, "event_id", f.ID, "aggregate_id", f.AggregateID, "attempt", f.Attempt,
-		"outcome", f.mark.Outcome, "claim_id", f.mark.ClaimID,
+	t.eventLog.CountFailure(level, message, cause, append([]any{
+		"event_type", f.Type, "error", f.mark.Error, "event_id", f.ID, "aggregate_id", f.AggregateID, "ordering_key", f.OrderingKey,
+		"attempt", f.Attempt, "outcome", f.mark.Outcome, "claim_id", f.mark.ClaimID,
 	}, more...)...)
 }
 

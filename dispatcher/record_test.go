@@ -22,6 +22,17 @@ func TestEventsWithTheSameCauseShareALogLine(t *testing.T) {
 	}
 }
 
+func TestLogDoesNotCountTriesAsEvents(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		s.start("relay").broker.answerType("full", nacked)
+		s.insert(1, "full")
+		time.Sleep(90 * time.Second)
+		if lines := s.lines("a queue rejects messages"); len(lines) != 2 || !strings.Contains(lines[1], " failures=60 ") {
+			t.Errorf("got %q, want a second line with the 60 tries of a minute", lines)
+		}
+	})
+}
+
 func TestLogSaysWhenProblemsAreOver(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

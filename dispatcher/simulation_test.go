@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -145,6 +146,13 @@ func (s *simulation) wantOwners(names ...string) {
 	if !slices.Equal(s.table.owners, names) {
 		s.t.Fatalf("the owners were %q, want %q", s.table.owners, names)
 	}
+}
+
+// lines returns the lines of the log that contain a text.
+func (s *simulation) lines(text string) []string { return linesWith(s.log.String(), text) }
+
+func linesWith(log, text string) []string {
+	return slices.DeleteFunc(slices.Collect(strings.Lines(log)), func(line string) bool { return !strings.Contains(line, text) })
 }
 
 // statementsDuring calls during, and returns how often the relay has begun each statement meanwhile.

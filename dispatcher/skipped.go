@@ -151,8 +151,8 @@ func (t *term) retryLater(id uuid.UUID, err error) {
 
 // logRefused logs an event whose row the relay can't change.
 func (t *term) logRefused(id uuid.UUID, operation string, err error) {
-	t.eventLog.CountEvents(slog.LevelWarn, "the database refuses an event: it is retried until the cause is fixed, and delays only its ordering key",
-		throttle.Cause{Detail: operation, Subject: refusedSubject}, 1, "error", err, "event_id", id, "while", operation)
+	t.eventLog.CountFailure(slog.LevelWarn, "the database refuses an event: it is retried until the cause is fixed, and delays only its ordering key",
+		throttle.Cause{Detail: operation, Subject: refusedSubject}, "error", err, "event_id", id, "while", operation)
 }
 
 // logAccepted is called when the relay has changed a row that it could not change before, or when that row is gone.

@@ -18,7 +18,7 @@ const (
 
 // Summary limits the number of log lines about events that fail or are late, because there may be thousands of them. For each cause it
 // logs one line at once, and then at most one a minute, with the number of events since the last line. At the level debug it also logs
-// every call of CountEvents. Any goroutine may call its methods.
+// every call of CountEvents and CountFailure. Any goroutine may call its methods.
 type Summary struct {
 	Logger *slog.Logger
 
@@ -41,7 +41,8 @@ type causeID struct{ message, detail string }
 type causeCount struct {
 	level    slog.Level
 	throttle Throttle
-	events   int
+	countKey string // the log key of count
+	count    int
 
 	subject string
 	example []any // log keys and values
@@ -52,6 +53,16 @@ type causeCount struct {
 
 // CountEvents counts events that the next Flush may log. keysAndValues are log keys and values that describe the latest of the events.
 func (s *Summary) CountEvents(level slog.Level, message string, cause Cause, events int, keysAndValues ...any) {
+	s.add(level, message, cause, "events", events, keysAndValues)
+}
+
+// CountFailure is like CountEvents for one failure of an event that is tried again. The same event may be counted many times, so the number
+// has the log key "failures".
+func (s *Summary) CountFailure(level slog.Level, message string, cause Cause, keysAndValues ...any) {
+	s.add(level, message, cause, "failures", 1, keysAndValues)
+}
+
+func (s *Summary) add(level slog.Level, message string, cause Cause, countKey string, count int, keysAndValues []any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := causeID{message, cause.Detail}
@@ -62,12 +73,12 @@ func (s *Summary) CountEvents(level slog.Level, message string, cause Cause, eve
 		s.causes = map[causeID]*causeCount{}
 	}
 	if s.causes[id] == nil {
-		s.causes[id] = &causeCount{level: level}
+		s.causes[id] = &causeCount{level: level, countKey: countKey}
 	}
 	c := s.causes[id]
-	c.events += events
+	c.count += count
 	c.subject, c.example, c.lastAt, c.isNew, c.logOver = cause.Subject, keysAndValues, time.Now(), true, nil
-	s.Logger.Debug(message, append([]any{"events", events}, keysAndValues...)...)
+	s.Logger.Debug(message, append([]any{countKey, count}, keysAndValues...)...)
 }
 
 // Resolve records a sign that the problems of a subject are over. Unless they occur again soon, Flush logs message at the level info.
@@ -81,8 +92,8 @@ func (s *Summary) Resolve(subject, message string, keysAndValues ...any) {
 	}
 }
 
-// Flush logs the lines that are due. Call it after CountEvents and Resolve, at regular intervals, and at the time that it returns, unless
-// that is zero.
+// Flush logs the lines that are due. Call it after each count and after Resolve, at regular intervals, and at the time that it returns,
+// unless that is zero.
 func (s *Summary) Flush() (next time.Time) { return s.flush(false) }
 
 // FlushAll is like Flush, but does not wait for the end of a minute. Call it before the program ends.
@@ -93,13 +104,13 @@ func (s *Summary) flush(all bool) (next time.Time) {
 	defer s.mu.Unlock()
 	for id, c := range s.causes {
 		age := time.Since(c.lastAt)
-		if c.events > 0 && (c.subject == "" || c.isNew) && (c.throttle.Allow() || all) {
-			keysAndValues := append([]any{"events", c.events}, c.example...)
+		if c.count > 0 && (c.subject == "" || c.isNew) && (c.throttle.Allow() || all) {
+			keysAndValues := append([]any{c.countKey, c.count}, c.example...)
 			if age >= time.Second {
 				keysAndValues = append(keysAndValues, "ago", age.Round(time.Second))
 			}
 			s.Logger.Log(context.Background(), c.level, id.message, keysAndValues...)
-			c.events = 0
+			c.count = 0
 		}
 		c.isNew = false
 		switch overAt := c.lastAt.Add(quietTime); {
