@@ -5,8 +5,8 @@
 // marks them with their outcomes (mark.go), and claims more (claim.go). It keeps the order of each key (keys.go), holds back event types that
 // are paused or that RabbitMQ rejects (gates.go), and retries events that were locked (skipped.go).
 //
-// Beside the loop, one goroutine writes the heartbeat (heartbeat.go), one scans (scan.go), and one prunes (prune.go). Each batch has a
-// goroutine, too, which sends it and waits for its confirms.
+// Beside the loop, one goroutine writes the heartbeat (heartbeat.go), one scans (scan.go) and logs the events that are stuck (stuck.go), and
+// one prunes (prune.go). Each batch has a goroutine, too, which sends it and waits for its confirms.
 //
 // If anything unexpected happens, the term ends. The next one begins with empty memory, and claims the unfinished events again.
 package dispatcher
@@ -53,6 +53,8 @@ type Table interface {
 
 	Scan(ctx context.Context, args *scanner.CommonArgs) (*scanner.ScanResult, error)
 	FindParked(ctx context.Context, cause scanner.WaitsFor, after string) (groups []scanner.Parked, more bool, err error)
+	CountDead(ctx context.Context) (*scanner.DeadEvents, error)
+	CountHeld(ctx context.Context) (*scanner.HeldKeys, error)
 	ScanDuration() time.Duration
 
 	Prune(ctx context.Context) (result scanner.PruneResult, wait time.Duration, err error)
@@ -84,6 +86,8 @@ type Options struct {
 
 	// CheckSetup is called at the start of each term, and when the scan has found events without a notification. It must not block.
 	CheckSetup func()
+	// Suggest adds the flags that choose this outbox to a command line such as "outbox-relay status", for the log.
+	Suggest func(command string) string
 	// Trace is called for each attempt whose outcome was written to the table, always by the same goroutine. It returns the id of the
 	// attempt's trace, or "" if it has none.
 	Trace func(event.Attempt) (traceID string)
@@ -100,6 +104,7 @@ type Dispatcher struct {
 
 	outage   outage
 	eventLog throttle.Summary
+	stuckLog stuckLog
 	stats    *stats.Stats
 	// failedScans is the number of scans in a row that have failed, and so ended their terms. Only the goroutine of Run uses it.
 	failedScans int

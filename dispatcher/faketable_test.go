@@ -26,6 +26,11 @@ type fakeTable struct {
 	owners    []string      // the relays that have taken over, without those that have only renewed their term
 	rows      []*fakeRow    // the index is the sequence number minus 1
 	byID      map[uuid.UUID]*fakeRow
+
+	// What scans find, only for the log. It has no effect on the rows.
+	dead   *scanner.DeadEvents
+	held   *scanner.HeldKeys
+	pauses []string
 }
 
 type fakeRow struct {
@@ -226,6 +231,13 @@ func (s *fakeSession) Scan(ctx context.Context, args *scanner.CommonArgs) (found
 				found.Parked = []scanner.WaitsFor{scanner.ForDestination}
 			}
 		}
+		if s.dead != nil {
+			found.Parked = append(found.Parked, scanner.ForOperator)
+		}
+		if s.held != nil {
+			found.Parked = append(found.Parked, scanner.ForKey)
+		}
+		found.Pauses = s.pauses
 	})
 	return found, err
 }
@@ -234,6 +246,9 @@ func (s *fakeSession) FindParked(ctx context.Context, cause scanner.WaitsFor, af
 	const pageSize = 1000
 	err = s.execute(ctx, "find parked", func() error {
 		first := map[string]int64{}
+		if cause == scanner.ForKey {
+			first["held"] = 0
+		}
 		for _, row := range slices.Backward(s.rows) {
 			if row.waitsFor == cause && row.Type > after {
 				first[row.Type] = row.Sequence
@@ -245,6 +260,22 @@ func (s *fakeSession) FindParked(ctx context.Context, cause scanner.WaitsFor, af
 		return nil
 	})
 	return groups, len(groups) == pageSize, err
+}
+
+func (s *fakeSession) CountDead(ctx context.Context) (dead *scanner.DeadEvents, err error) {
+	err = s.execute(ctx, "count dead", func() error {
+		dead = s.dead
+		return nil
+	})
+	return dead, err
+}
+
+func (s *fakeSession) CountHeld(ctx context.Context) (held *scanner.HeldKeys, err error) {
+	err = s.execute(ctx, "count held", func() error {
+		held = s.held
+		return nil
+	})
+	return held, err
 }
 
 func (s *fakeSession) ScanDuration() time.Duration {

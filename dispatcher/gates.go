@@ -51,7 +51,8 @@ func (t *term) setPauses(types []string) {
 	pauses := setOf(types)
 	for eventType := range pauses {
 		if !t.gates.pauses[eventType] {
-			t.opts.Logger.Warn("events are paused until somebody runs outbox-relay resume", "event_type", cmp.Or(eventType, "all"))
+			t.opts.Logger.Warn("events are paused until somebody runs outbox-relay resume", "event_type", cmp.Or(eventType, "all"),
+				"see", t.opts.Suggest("outbox-relay status"))
 		}
 	}
 	for eventType := range t.gates.pauses {

@@ -188,6 +188,7 @@ func defaultOptions(log io.Writer) Options {
 		ScanInterval: time.Hour, BatchSize: 50, Grace: time.Minute, Budget: NewBudget(64 << 20), CheckSetup: func() {},
 		Policy: Policy{MaxAttempts: 3, BackoffBase: 5 * time.Millisecond, BackoffMax: time.Hour, Unroutable: RetryUnroutable},
 		Logger: slog.New(slog.NewTextHandler(log, nil)), Metrics: NewMetrics(registry, NewHistograms(registry)),
+		Suggest: func(command string) string { return command },
 	}
 }
 

@@ -2,6 +2,7 @@ package dispatcher
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/scanner"
@@ -105,7 +106,7 @@ func (d *Dispatcher) scansKeepFailing() bool { return d.failedScans > 1 }
 
 // scanWorker runs the scans of a term, beside the loop.
 type scanWorker struct {
-	table Table
+	*Dispatcher
 	parts chan<- scanPart
 	// lastType contains, for each kind of gate, the event type after which the next scan continues its list; "" means from the start.
 	lastType map[scanner.WaitsFor]string
@@ -130,29 +131,35 @@ func (w *scanWorker) scan(ctx context.Context, args *scanner.CommonArgs) error {
 		return err
 	}
 	w.send(ctx, scanPart{indexes: found})
+	keyMayBeStuck := false
 	for _, cause := range found.Parked {
-		if cause == scanner.ForKey {
-			err = w.listKeys(ctx)
-		} else {
+		switch cause {
+		case scanner.ForKey:
+			keyMayBeStuck, err = w.listKeys(ctx)
+		case scanner.ForDestination, scanner.ForResume:
 			err = w.listTypes(ctx, cause)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	w.logDead(ctx, slices.Contains(found.Parked, scanner.ForOperator))
+	w.logHeld(ctx, keyMayBeStuck)
+	w.logPauses(found.Pauses)
 	return nil
 }
 
-// listKeys lists all ordering keys that have held events.
-func (w *scanWorker) listKeys(ctx context.Context) error {
+// listKeys lists all ordering keys that have held events. It reports whether one of them can't go on yet.
+func (w *scanWorker) listKeys(ctx context.Context) (mayBeStuck bool, err error) {
 	for after := ""; ; {
 		keys, more, err := w.table.FindParked(ctx, scanner.ForKey, after)
 		if err != nil {
-			return err
+			return false, err
 		}
 		w.send(ctx, scanPart{cause: scanner.ForKey, groups: keys})
+		mayBeStuck = mayBeStuck || slices.ContainsFunc(keys, func(key scanner.Parked) bool { return key.Sequence == 0 })
 		if !more {
-			return nil
+			return mayBeStuck, nil
 		}
 		after = keys[len(keys)-1].Name
 	}

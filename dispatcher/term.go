@@ -76,7 +76,7 @@ func (d *Dispatcher) runTerm(ctx, graceCtx context.Context, id scanner.Term, rea
 	markCtx, stopMarking := context.WithCancel(graceCtx)
 
 	var background sync.WaitGroup
-	worker := &scanWorker{table: d.table, parts: t.scans.parts, lastType: map[scanner.WaitsFor]string{}}
+	worker := &scanWorker{Dispatcher: d, parts: t.scans.parts, lastType: map[scanner.WaitsFor]string{}}
 	background.Go(func() { worker.run(sendCtx, t.scans.requests) })
 	background.Go(func() { d.prune(sendCtx) })
 	background.Go(func() {

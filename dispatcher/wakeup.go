@@ -190,7 +190,7 @@ func (t *term) reportMissedNotifications() {
 		chans.Signal(t.reportNow)
 	}
 	t.eventLog.CountEvents(slog.LevelWarn, "the scan found events without a notification: run outbox-relay doctor to find the cause",
-		throttle.Cause{Subject: missedSubject}, w.unnotified)
+		throttle.Cause{Subject: missedSubject}, w.unnotified, "see", t.opts.Suggest("outbox-relay doctor"))
 	t.opts.CheckSetup()
 	w.unnotified = 0
 }

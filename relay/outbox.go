@@ -165,7 +165,7 @@ func (o *outbox) run(ctx context.Context) error {
 func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks) dispatcher.Options {
 	r, e := o.relay, o.entry
 	options := dispatcher.Options{
-		BatchSize: e.BatchSize, Grace: e.Grace, Budget: r.budget, CheckSetup: func() { chans.Signal(checks.requested) },
+		BatchSize: e.BatchSize, Grace: e.Grace, Budget: r.budget, CheckSetup: func() { chans.Signal(checks.requested) }, Suggest: o.suggest,
 		Policy: dispatcher.Policy{
 			MaxAttempts: e.MaxAttempts, BackoffBase: e.BackoffBase, BackoffMax: e.BackoffMax,
 			Unroutable: dispatcher.UnroutablePolicy(e.Unroutable), ContinueAfterDead: e.AfterDead == "continue",

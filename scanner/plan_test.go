@@ -85,6 +85,8 @@ var wantedIndexes = map[string]string{
 	"Scan":          "due new parked",
 	"CountBacklog":  "due new parked",
 	"FindParked":    "by_key parked",
+	"CountDead":     "parked parked",
+	"CountHeld":     "by_key parked parked parked",
 	"FindPrunable":  "finished",
 	"Prune":         "pkey",
 }

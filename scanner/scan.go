@@ -22,7 +22,7 @@ const (
 type ScanResult struct {
 	State
 	HasNew bool       // whether there is a new event that can be claimed
-	Parked []WaitsFor // those of ForDestination, ForResume and ForKey for which events wait; FindParked tells more
+	Parked []WaitsFor // those of ForDestination, ForResume, ForKey and ForOperator for which events wait
 
 	seen summaryRow
 }

@@ -27,8 +27,8 @@ type Options struct {
 	ContinueAfterDead bool          // whether a DEAD event lets the later ones of its ordering key pass
 }
 
-// Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Scan or FindParked, and
-// for Prune. Any goroutine may call the other methods. The Scanner starts no goroutine.
+// Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Scan, FindParked,
+// CountDead or CountHeld, and for Prune. Any goroutine may call the other methods. The Scanner starts no goroutine.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements

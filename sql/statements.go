@@ -16,6 +16,8 @@ type Statements struct {
 	MarkPublished  string
 	Scan           string
 	FindParked     string
+	CountDead      string
+	CountHeld      string
 	ReadOwner      string
 	TakeOver       string
 	EndFrozenOwner string
