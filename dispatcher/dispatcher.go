@@ -45,6 +45,7 @@ type Broker interface {
 type Table interface {
 	ReadOwner(ctx context.Context) (scanner.Owner, error)
 	TakeOver(ctx context.Context, previous, term scanner.Term, validFor time.Duration) (ok bool, err error)
+	IsConnected(ctx context.Context, instance string) (bool, error)
 	Heartbeat(ctx context.Context, term scanner.Term, validFor time.Duration) error
 	Resign(ctx context.Context, term scanner.Term) (ok bool, err error)
 
@@ -165,7 +166,14 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	defer d.eventLog.FlushAll()
 
 	reason := ReasonStart
-	for id := scanner.FirstTerm(); d.standBy(ctx, id, reason == ReasonStart); id++ {
+	for id := scanner.FirstTerm(); ; id++ {
+		hasReplaced, isOwner := d.standBy(ctx, id, reason == ReasonStart)
+		if !isOwner {
+			break
+		}
+		if hasReplaced {
+			reason = ReasonStart
+		}
 		var err error
 		d.opts.Metrics.Owner.Set(1)
 		unmarked, err = d.runTerm(ctx, graceCtx, id, reason)
@@ -175,7 +183,7 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 		case ctx.Err() != nil || errors.Is(err, errNoBroker):
 			d.resign(graceCtx, id)
 		case errors.Is(err, scanner.ErrTermOver):
-			d.logLoss()
+			d.logLoss(ctx)
 		case errors.Is(err, scanner.ErrWentBack):
 			d.opts.Logger.Info("searching the outbox from its start again", "error", err)
 		default:

@@ -120,6 +120,10 @@ func (s *fakeSession) TakeOver(ctx context.Context, previous, term scanner.Term,
 	return ok, err
 }
 
+func (s *fakeSession) IsConnected(ctx context.Context, _ string) (bool, error) {
+	return true, s.execute(ctx, "is connected", func() error { return nil })
+}
+
 func (s *fakeSession) Heartbeat(ctx context.Context, term scanner.Term, validFor time.Duration) error {
 	return s.executeAsOwner(ctx, "heartbeat", term, func() { s.writeHeartbeat(validFor) })
 }
@@ -181,6 +185,7 @@ func (row *fakeRow) claim(term scanner.Term, claimID uuid.UUID) scanner.Claimed 
 	row.term = term
 	row.claimID = claimID
 	row.ClaimedAt = time.Now()
+	row.LagAtClaim = time.Since(row.dueAt)
 	return scanner.Claimed{Event: row.Event, WaitedFor: row.waitsFor, Takeovers: row.takeovers}
 }
 

@@ -26,6 +26,9 @@ func (t *term) decide(f *flight, o event.Outcome, at time.Time) {
 	f.outcome = o
 	f.outcomeAt = at
 	t.gates.recordOutcome(f)
+	if dueAt := f.ClaimedAt.Add(-f.LagAtClaim); f.reason == ReasonBacklog && dueAt.Before(t.resumed.at) {
+		f.reason = t.resumed.reason
+	}
 
 	m := &f.mark
 	m.Status = t.opts.Policy.status(&f.Event, o)
@@ -185,6 +188,7 @@ func (t *term) writeMarks(ctx context.Context, flights []*flight) (unmarked map[
 			return nil, false
 		}
 		t.wakeUp.pollAt = time.Time{} // a claim finds out whether the term goes on
+		t.resumed = resumption{time.Now(), ReasonReconnect}
 	}
 }
 

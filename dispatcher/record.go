@@ -128,8 +128,6 @@ func (t *term) logLate(events int, f *flight) {
 		cause = "confirm"
 	case f.Held:
 		cause = "order"
-	case f.reason == ReasonBacklog:
-		cause = "behind a backlog; if that is a backfill, insert its events with bulk = true"
 	}
 	t.eventLog.CountEvents(slog.LevelInfo, "events were late", throttle.Cause{Detail: cause}, events,
 		"lag", before+after, "cause", cause, "event_type", f.Type, "event_id", f.ID, "wake", f.reason, "before_claim", before, "after_claim", after)

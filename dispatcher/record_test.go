@@ -33,6 +33,40 @@ func TestLogDoesNotCountTriesAsEvents(t *testing.T) {
 	})
 }
 
+func TestEventsThatPileUpInAnOutageDoNotBlameABacklog(t *testing.T) {
+	for cause, fail := range map[string]func(*simulatedRelay){
+		"start":     func(owner *simulatedRelay) { owner.setFault(failing()) },
+		"reconnect": func(owner *simulatedRelay) { time.AfterFunc(time.Second, owner.broker.disconnect()) },
+	} {
+		simulate(t, func(s *simulation) {
+			owner := s.start("owner")
+			s.start("standby")
+			fail(owner)
+			s.insert(1000, "test")
+			s.wantPublishedAfter(10 * time.Second)
+			if n := s.count(func(row *fakeRow) bool { return row.wake == "backlog" }); n > 0 || len(s.lines("cause="+cause)) == 0 {
+				t.Errorf("%s: %d events blame a backlog", cause, n)
+			}
+		})
+	}
+}
+
+func TestOnlyAnOwnerThatHasNotGivenUpIsLoggedAsFailed(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		first := s.start("first")
+		second := s.start("second")
+		first.stop()
+		time.Sleep(time.Second)
+		s.start("third")
+		second.setFault(failing())
+		s.insert(1, "test")
+		s.wantPublishedAfter(3 * time.Second)
+		s.wantLines(1, ownerHasFailed, ownerHasFailed+" relay=third previous_owner=second")
+	})
+}
+
+const ownerHasFailed = `level=WARN msg="the owner of the outbox has failed: this relay takes over"`
+
 func TestLogSaysWhenProblemsAreOver(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)

@@ -27,15 +27,15 @@ type standby struct {
 	askedAt       time.Time // when it has asked the owner for that heartbeat; zero if it has not
 }
 
-// standBy waits until this relay owns the outbox, in the term id. It returns false if ctx is done first. isStart is true for a relay that
-// has just started, and so has not seen the notifications of events that may wait.
-func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) bool {
+// standBy waits until this relay owns the outbox, in the term id. isOwner is false if ctx is done first. hasReplaced is true if another relay
+// was the owner until then. isStart is true for a relay that has just started, and so has not seen the notifications of events that may wait.
+func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) (hasReplaced, isOwner bool) {
 	s := &standby{Dispatcher: d, id: id, hasNews: isStart}
 	for d.awaitBroker(ctx) {
 		isOwner, err := s.look(ctx)
 		switch {
 		case isOwner:
-			return true
+			return !s.isFree(), true
 		case err != nil:
 			// Notifications may have been lost. The owner may have had the same trouble, so the wait for its answer begins again.
 			s = &standby{Dispatcher: d, id: id, hasNews: true, hasFailed: true}
@@ -45,7 +45,7 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool)
 			s.awaitNextLook(ctx)
 		}
 	}
-	return false
+	return false, false
 }
 
 // look reads the owner and its heartbeat, and takes over if it may. It reports whether this relay owns the outbox now.
@@ -59,7 +59,7 @@ func (s *standby) look(ctx context.Context) (isOwner bool, err error) {
 	s.owner = owner
 	s.updateExpectation(owner.Heartbeat != previous.Heartbeat)
 	if s.believesItOwns && !owner.Term.IsOfSameRelay(s.id) {
-		s.logLoss()
+		s.logLoss(ctx)
 	}
 
 	if s.mayTakeOver(lookedAt) {
@@ -94,12 +94,14 @@ func (s *standby) updateExpectation(hasNewHeartbeat bool) {
 
 func (s *standby) expectsHeartbeat() bool { return !s.expectedSince.IsZero() }
 
+// isFree reports whether no other relay owned the outbox at the last look.
+func (s *standby) isFree() bool { return s.owner.Term == 0 || s.owner.Term.IsOfSameRelay(s.id) }
+
 // mayTakeOver reports whether the outbox was free at the time of a look, or its owner has to be replaced.
 func (s *standby) mayTakeOver(lookedAt time.Time) bool {
-	isFree := s.owner.Term == 0 || s.owner.Term.IsOfSameRelay(s.id)
 	hasExpired := s.owner.ValidForSeconds < 0
 	isUnanswered := !s.askedAt.IsZero() && lookedAt.Sub(s.askedAt) >= answerTimeout && lookedAt.Sub(s.expectedSince) >= ownerTimeout
-	return isFree || hasExpired || isUnanswered
+	return s.isFree() || hasExpired || isUnanswered
 }
 
 // takeOver tries to replace the owner, which may be this relay in its last term, or none.
@@ -119,16 +121,46 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 	if !keepsOutage {
 		s.outage.end()
 	}
+	if !s.isFree() {
+		s.logReplacement(ctx)
+	}
 	if !isRenewal {
 		s.opts.Logger.Info("this relay owns the outbox", "previous_owner", cmp.Or(s.owner.Instance, "none"))
 	}
 	return true, nil
 }
 
-// logLoss logs that the outbox was taken from this relay.
-func (d *Dispatcher) logLoss() {
+// logReplacement logs that this relay has taken the outbox from an owner that had not given it up, and what has become of that owner.
+func (s *standby) logReplacement(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval) // events wait meanwhile
+	defer cancel()
+	var cause string
+	switch isConnected, err := s.table.IsConnected(ctx, s.owner.Instance); {
+	case err != nil:
+		cause = "its heartbeat has stopped"
+	case isConnected:
+		cause = "PostgreSQL still has its sessions: it hangs, its host or network is gone, or its statements keep failing; see its log"
+	default:
+		cause = "it has no connection to PostgreSQL: its process has died, or can't reach the server"
+	}
+	s.opts.Logger.Warn("the owner of the outbox has failed: this relay takes over", "previous_owner", s.owner.Instance, "cause", cause)
+}
+
+// logLoss logs that a term of this relay was ended from outside, and by whom.
+func (d *Dispatcher) logLoss(ctx context.Context) {
 	d.believesItOwns = false
-	d.opts.Logger.Warn("this relay has lost the outbox", "error", scanner.ErrTermOver)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
+	defer cancel()
+	var cause string
+	switch owner, err := d.table.ReadOwner(ctx); {
+	case err != nil:
+		cause = "unknown: " + err.Error()
+	case owner.Term == 0:
+		cause = "it has no owner now: PostgreSQL has crashed or failed over, the table owner was emptied, or a later owner has stopped"
+	default:
+		cause = "relay " + owner.Instance + " has taken over"
+	}
+	d.opts.Logger.Warn("this relay has lost the outbox", "cause", cause)
 }
 
 // awaitNextLook waits until the standby has to look at the owner again.

@@ -183,7 +183,7 @@ func TestOwnerThatThawsStandsBy(t *testing.T) {
 		s.trickle("test", 100*time.Millisecond, 10*time.Second)
 		s.wantPublishedAfter(time.Minute)
 		s.wantOwners("owner", "standby")
-		if !strings.Contains(s.log.String(), `"this relay has lost the outbox" relay=owner`) || value(owner.opts.Metrics.Owner) != 0 {
+		if !strings.Contains(s.log.String(), `"this relay has lost the outbox" relay=owner cause="relay standby has taken over"`) || value(owner.opts.Metrics.Owner) != 0 {
 			t.Error("the owner has not noticed it")
 		}
 	})

@@ -43,6 +43,14 @@ type term struct {
 	scans        scans
 	heartbeat    *heartbeat
 	brokerLostAt time.Time // when the loop noticed that RabbitMQ is not available; zero while it is
+	resumed      resumption
+}
+
+// resumption is the last moment at which the loop began to work, or went on after an outage. The events that were due before it have waited
+// for that moment, even if it takes many claims to fetch them.
+type resumption struct {
+	at     time.Time
+	reason Reason
 }
 
 func (d *Dispatcher) newTerm(id scanner.Term, reason Reason) *term {
@@ -59,6 +67,7 @@ func (d *Dispatcher) newTerm(id scanner.Term, reason Reason) *term {
 		wakeUp:     wakeUp{reason: reason},
 		scans:      scans{requests: make(chan scanner.CommonArgs, 1), parts: make(chan scanPart)},
 		heartbeat:  &heartbeat{soon: make(chan struct{}, 1)},
+		resumed:    resumption{time.Now(), reason},
 	}
 	close(t.lastSent)
 	return t
@@ -140,6 +149,9 @@ func (t *term) loop(ctx, confirmCtx, markCtx context.Context) error {
 func (t *term) claimIfBrokerIsReady(ctx context.Context) (claimed bool, err error) {
 	switch {
 	case chans.Received(t.broker.Ready()):
+		if !t.brokerLostAt.IsZero() {
+			t.resumed = resumption{t.now, ReasonReconnect}
+		}
 		t.brokerLostAt = time.Time{}
 		return t.claim(ctx)
 	case t.brokerLostAt.IsZero():

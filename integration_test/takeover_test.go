@@ -47,6 +47,9 @@ func TestStandbyReplacesAFailedOwner(t *testing.T) {
 			o.eventually("events flow", func() bool { return c.events() > 30 })
 			fault(owner)
 			standby.owns()
+			if !strings.Contains(name, "RabbitMQ") { // without RabbitMQ the owner gives the outbox up
+				standby.says(ownerHasFailed, `"level":"WARN"`)
+			}
 			stop()
 			o.reconcile(l, c)
 

@@ -19,6 +19,8 @@ const (
 	standingBy   = "standing by: another relay owns the outbox"
 	gaveUpOutbox = "this relay has given up the outbox"
 	lostOutbox   = "this relay has lost the outbox"
+
+	ownerHasFailed = "the owner of the outbox has failed: this relay takes over"
 )
 
 // owns waits until the relay owns the outbox.

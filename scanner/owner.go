@@ -12,7 +12,7 @@ import (
 )
 
 // ErrTermOver means that this relay no longer owns the outbox. Another one has taken over, or PostgreSQL has crashed or failed over.
-var ErrTermOver = errors.New("the outbox has another owner, or the database has lost its last changes")
+var ErrTermOver = errors.New("this relay no longer owns the outbox")
 
 // Term identifies the time for which one relay owns an outbox without interruption. The upper 32 bits are random, and identify the relay.
 // The lower ones count its terms. 0 means none.
@@ -58,6 +58,19 @@ func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor ti
 	}
 	s.source = s.opts.Name + "/" + ids[0]
 	return true, nil
+}
+
+// IsConnected reports whether another relay has a session in the database. A relay with this relay's name has none, because it was an earlier
+// process.
+func (s *Scanner) IsConnected(ctx context.Context, instance string) (bool, error) {
+	if instance == s.opts.Instance {
+		return false, nil
+	}
+	rows, err := queryAll(ctx, s.queryOnce, pgx.RowTo[bool], s.statements.IsConnected, namedArgs{"relay": instance})
+	if err != nil {
+		return false, fmt.Errorf("looking for the sessions of relay %s: %w", instance, err)
+	}
+	return rows[0], nil
 }
 
 // Heartbeat writes a heartbeat that expires after validFor, which may be negative. It returns ErrTermOver, and writes nothing, if the term is

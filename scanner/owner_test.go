@@ -11,7 +11,22 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
+
+func TestRelayIsConnectedWhileItHasASession(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	s := table.scanner(defaults())
+	table.connect("set application_name = '" + sql.ApplicationName("outbox", "single") + "'")
+	table.connect("set application_name = '" + sql.ApplicationName("*", "of many") + "'")
+	table.connect("set application_name = '" + sql.ApplicationName("outbox", s.opts.Instance) + "'")
+	for instance, want := range map[string]bool{"single": true, "of many": true, "dead": false, s.opts.Instance: false} {
+		if got, err := s.IsConnected(t.Context(), instance); got != want || err != nil {
+			t.Errorf("%s: %t, %v", instance, got, err)
+		}
+	}
+}
 
 func TestOnlyOneRelayTakesOver(t *testing.T) {
 	t.Parallel()

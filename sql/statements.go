@@ -21,6 +21,7 @@ type Statements struct {
 	ReadOwner      string
 	TakeOver       string
 	EndFrozenOwner string
+	IsConnected    string
 	Heartbeat      string
 	Resign         string
 	Prune          string
