@@ -105,6 +105,7 @@ func TestEventThatIsReplacedInFlightIsSent(t *testing.T) {
 			o.operate(replace)
 			o.awaitSent(1, "corrected")
 			o.awaitFinished()
+			o.awaitLog(`level=INFO msg="an event was inserted again or redelivered`)
 		})
 	}
 }

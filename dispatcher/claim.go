@@ -146,7 +146,7 @@ func (t *term) checkReplaced(events []scanner.Claimed) error {
 	for i := range events {
 		e := &events[i]
 		if f := t.inFlight[e.ID]; f != nil && (f.Sequence != e.Sequence || f.Redeliveries != e.Redeliveries) {
-			return fmt.Errorf("event %s was inserted again or redelivered while it was being sent: it will be sent again", e.ID)
+			return fmt.Errorf("%w: %s", errReplaced, e.ID)
 		}
 	}
 	return nil

@@ -186,6 +186,11 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 			d.logLoss(ctx)
 		case errors.Is(err, scanner.ErrWentBack):
 			d.opts.Logger.Info("searching the outbox from its start again", "error", err)
+			reason = ReasonStart
+		case errors.Is(err, errReplaced):
+			d.eventLog.CountEvents(slog.LevelInfo, "an event was inserted again or redelivered while it was being sent: others in flight may arrive twice",
+				throttle.Cause{}, 1, "error", err)
+			reason = ReasonStart
 		default:
 			d.outage.wait(ctx, err)
 		}

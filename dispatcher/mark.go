@@ -149,21 +149,20 @@ func (t *term) mark(ctx context.Context) {
 	failpoint.Here("marked")
 
 	var marked []*flight
-	lost := 0
 	for _, f := range due {
 		switch err := unmarked[f.ID]; {
 		case err == nil:
 			marked = append(marked, f)
 			t.endFlight(f)
 		case errors.Is(err, scanner.ErrClaimLost):
-			lost++
+			t.recordLostClaim(f, err)
 			t.endFlight(f)
 		default:
 			later = append(later, f)
 			t.retryMarkLater(f, err)
 		}
 	}
-	t.record(marked, lost)
+	t.record(marked)
 
 	t.decided = later
 	t.markAt = time.Time{}

@@ -66,7 +66,7 @@ func NewMetrics(reg prometheus.Registerer, histograms *Histograms) *Metrics {
 		Wakeups:             byReason("outbox_wakeups_total", "Wake-ups of the relay, by reason."),
 		EventsClaimed:       byReason("outbox_events_claimed_total", "Events claimed and sent, by the reason of the wake-up that found them."),
 		MissedNotifications: counter("outbox_missed_notifications_total", "Events that the scan found although a notification should have come."),
-		ClaimsLost:          counter("outbox_claims_lost_total", "Events that another relay took over before their outcome was saved."),
+		ClaimsLost:          counter("outbox_claims_lost_total", "Events that were taken over or changed by hand before their outcome was saved."),
 		InFlight:            with.NewGauge(prometheus.GaugeOpts{Name: "outbox_in_flight_events", Help: "Events that were claimed and whose outcome is not saved yet."}),
 		Owner:               with.NewGauge(prometheus.GaugeOpts{Name: "outbox_owner", Help: "1 while this relay owns the outbox, 0 while it stands by."}),
 	}

@@ -12,15 +12,16 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// record updates the metrics, the traces and the log after events were marked. lost is the number of events that were not, because they no
-// longer belonged to their claim.
-func (t *term) record(marked []*flight, lost int) {
-	m := t.opts.Metrics
-	m.InFlight.Set(float64(len(t.inFlight)))
-	if lost > 0 {
-		m.ClaimsLost.Add(float64(lost))
-		t.eventLog.CountEvents(slog.LevelWarn, "claims lost: another relay has taken these events and may have sent them too", throttle.Cause{}, lost)
-	}
+// recordLostClaim counts and logs an event that was not marked, because it no longer belonged to its claim. err says why.
+func (t *term) recordLostClaim(f *flight, err error) {
+	t.opts.Metrics.ClaimsLost.Inc()
+	t.eventLog.CountEvents(slog.LevelWarn, "claims lost: the outcomes of these events were not saved", throttle.Cause{Detail: err.Error()}, 1,
+		"error", err, "event_id", f.ID)
+}
+
+// record updates the metrics, the traces and the log after events were marked.
+func (t *term) record(marked []*flight) {
+	t.opts.Metrics.InFlight.Set(float64(len(t.inFlight)))
 	byReason := map[Reason][]*flight{}
 	for _, f := range marked {
 		if f.mark.Status == event.Published || f.mark.Outcome != "" { // the others only have to wait

@@ -15,6 +15,9 @@ import (
 // errNoBroker ends a term, so that a relay that can reach RabbitMQ gets the outbox.
 var errNoBroker = errors.New("RabbitMQ is not available")
 
+// errReplaced ends a term, so that the outcome of an event in flight does not count for another one with the same id.
+var errReplaced = errors.New("a claim has found another event with the id of one in flight")
+
 // term is the state of the loop while this relay owns the outbox. Only the goroutine that runs the loop uses it.
 type term struct {
 	*Dispatcher

@@ -126,8 +126,8 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 	delete(said, late)
 	for message, n := range said {
 		limit := map[string]int{
-			"events handed back, no attempt spent":                                         8,
-			"claims lost: another relay has taken these events and may have sent them too": 4,
+			"events handed back, no attempt spent":                     8,
+			"claims lost: the outcomes of these events were not saved": 4,
 		}[message]
 		if part == "database" && (strings.HasPrefix(message, "listener is ") || slices.Contains(onceInAnOutage, message)) {
 			limit = fewOutages

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	// ErrClaimLost means that an event was not marked, because it no longer belongs to the claim.
+	// ErrClaimLost means that an event was not marked, because it no longer belongs to the claim. The error that wraps it says why.
 	ErrClaimLost = errors.New("the event no longer belongs to this claim")
 	// ErrUnchanged means that a statement has succeeded, but left an event out.
 	ErrUnchanged = errors.New("another session has locked its row, or a trigger keeps it unchanged")
@@ -59,10 +59,7 @@ func (s *Scanner) Mark(ctx context.Context, term Term, marks []*Mark) (unmarked 
 	err = Bisect(ctx, marks, func(ctx context.Context, marks []*Mark) error {
 		rows, err := queryAll(ctx, s.query, pgx.RowToStructByName[unmarkedRow], s.statements.Mark, s.markArgs(term, marks))
 		for _, row := range rows {
-			unmarked[row.ID] = ErrClaimLost
-			if row.IsClaimed {
-				unmarked[row.ID] = ErrUnchanged
-			}
+			unmarked[row.ID] = row.cause()
 		}
 		return err
 	}, func(m *Mark, err error) { unmarked[m.ID] = err })
@@ -75,7 +72,22 @@ func (s *Scanner) Mark(ctx context.Context, term Term, marks []*Mark) (unmarked 
 // unmarkedRow is a row of mark.sql.
 type unmarkedRow struct {
 	ID        uuid.UUID
-	IsClaimed bool
+	Status    *event.Status // nil if the event does not exist
+	IsOwner   bool          // whether the relay's term goes on
+	IsClaimed bool          // whether the claim may still mark the event
+}
+
+// cause returns why the event was not marked.
+func (r *unmarkedRow) cause() error {
+	switch {
+	case r.IsClaimed:
+		return ErrUnchanged
+	case !r.IsOwner:
+		return fmt.Errorf("%w: this relay has lost the outbox, and the next owner may send the event, too", ErrClaimLost)
+	case r.Status == nil:
+		return fmt.Errorf("%w: somebody has deleted it", ErrClaimLost)
+	}
+	return fmt.Errorf("%w: somebody has changed it while it was being sent, and it is %s now", ErrClaimLost, *r.Status)
 }
 
 // publishedArgs returns the arguments of mark_published.sql.

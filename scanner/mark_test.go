@@ -3,6 +3,7 @@ package scanner
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +40,39 @@ func TestMixedMarks(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+// The relay repeats a mark whose answer was lost.
+func TestRepeatedMarkLosesNoClaim(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	for _, mark := range []Mark{published, dead, {Status: event.Failed, WaitsFor: ForTime, Delay: time.Hour}} {
+		table.insert(1)
+		claim := o.claim(nil)
+		o.mark(claim, mark)
+		if unmarked := o.mark(claim, mark); len(unmarked) > 0 {
+			t.Errorf("%s: %v", mark.Status, unmarked)
+		}
+	}
+}
+
+func TestLostClaimSaysWhy(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	o := table.own()
+	for _, c := range []struct{ change, want string }{
+		{"delete from outbox.events", "somebody has deleted it"},
+		{"update outbox.events set status = 'DISCARDED'", "it is DISCARDED now"},
+		{"update outbox.owner set term = 1", "this relay has lost the outbox"},
+	} {
+		table.insert(1)
+		claim := o.claim(nil)
+		table.exec(c.change)
+		if err := o.mark(claim, dead)[claim.Events[0].ID]; !errors.Is(err, ErrClaimLost) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v", c.change, err)
+		}
 	}
 }
 

@@ -1,7 +1,8 @@
 -- Marks events: ends their claims, and writes what the relay has decided. The arrays have an element for each scanner.Mark.
 --   @term    of the relay; once it is over, events can only be marked as PUBLISHED
 --   @relay   the name of the relay, for the timeline
--- Returns the events that were not marked, and whether their claim may still mark them. If so, they are locked, or a trigger keeps them unchanged.
+-- Returns the events that were not marked (scanner.unmarkedRow), except those that the same mark has changed before. The relay repeats a mark if
+-- its answer was lost.
 with marks as materialized (
   select * from unnest(@ids::uuid[], @claim_ids::uuid[], @wakes::text[], @ages::float8[], @statuses::text[], @waits_for::text[], @waits_on::text[],
                        @holds_key::boolean[], @delays::float8[], @outcomes::text[], @codes::int[], @errors::text[])
@@ -32,6 +33,10 @@ with marks as materialized (
   from locked m where e.ctid = m.tid
   returning e.id
 )
-select m.id, e.id is not null and {{template "has_claim.sql"}} and (m.status = 'PUBLISHED' or {{template "lock_term.sql" .}}) as is_claimed
-from marks m left join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}} and e.claim_id = m.claim_id
-where m.id not in (select id from marked) and e.status is distinct from 'PUBLISHED'
+select m.id, e.status, is_owner, ({{template "has_claim.sql"}} and (m.status = 'PUBLISHED' or is_owner)) is true as is_claimed
+from marks m left join only {{.schema}}.events e on {{template "has_id.sql" "m.id"}}
+cross join lateral (select {{template "lock_term.sql" .}} as is_owner) term
+where m.id not in (select id from marked)
+  and (e.status = 'PUBLISHED' and e.claim_id = m.claim_id) is not true
+  -- Any other mark removes the claim's id. But as long as the term goes on, no other relay can have written it.
+  and (e.status = m.status and e.waits_for = m.waits_for and e.claim_id is null and is_owner) is not true
