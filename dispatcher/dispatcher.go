@@ -112,6 +112,7 @@ type Dispatcher struct {
 	// believesItOwns is true from a takeover until the relay gives up the outbox, or logs that it has lost it. So it stays true between two
 	// terms if the first has ended with an error. Only the goroutine of Run uses it.
 	believesItOwns bool
+	unconfirmed    unconfirmed // only the goroutine of Run uses it
 
 	scanInterval    atomic.Int64  // in nanoseconds
 	intervalChanged chan struct{} // wakes the loop or the standby

@@ -47,6 +47,7 @@ func (t *term) recordAttempts(reason Reason, flights []*flight) {
 		if t.opts.Trace != nil && f.mark.Outcome != takenOver {
 			traceID = t.opts.Trace(event.Attempt{Event: &f.Event, PollReason: string(reason), Outcome: f.outcome, Status: f.mark.Status, EndedAt: f.outcomeAt})
 		}
+		t.followUnconfirmed(f)
 		if f.mark.Status != event.Published {
 			t.recordFailure(f)
 			continue

@@ -37,10 +37,11 @@ type outbox struct {
 	stop         context.CancelCauseFunc
 
 	intervalChanged chan struct{}
-	problemLog      throttle.Throttle
-	unmarked        int            // events whose outcome could not be saved at the last stop
-	matches         int            // of a pattern, the number of schemas at the last search
-	seenProblems    event.Problems // at the last look of watchProblems
+	problemLog      throttle.Throttle // while the database is away
+	refusalLog      throttle.Throttle // while the schema must not be used
+	unmarked        int               // events whose outcome could not be saved at the last stop
+	matches         int               // of a pattern, the number of schemas at the last search
+	seenProblems    event.Problems    // at the last look of watchProblems
 	startedAt       time.Time
 
 	// Relay.mu guards the following fields.
@@ -107,10 +108,15 @@ func (o *outbox) report(err error) {
 			o.log.Info("database works again", "down_for", downFor.Round(time.Millisecond))
 		}
 	}
+	refusal, isRefused := errors.AsType[*sql.SchemaError](err)
+	isNew := previous == nil || err == nil || previous.Error() != err.Error()
+	if isNew {
+		o.refusalLog.Reset()
+	}
 	switch {
 	case err == nil && isSchemaError(previous):
 		o.log.Info("outbox can be served now")
-	case isSchemaError(err) && (previous == nil || previous.Error() != err.Error()):
+	case isRefused && (isNew || !refusal.IsMissing()) && o.refusalLog.Allow(): // no events can wait in an outbox that is missing
 		o.log.Warn("outbox can't be served: the others go on", "error", err)
 	case err != nil && !isSchemaError(err) && o.problemLog.AllowCause(sql.ErrorCode(err)):
 		o.log.Warn("waiting for the database", "error", err)
