@@ -10,7 +10,7 @@ type Routing struct {
 
 	Nodes   []string `json:"nodes"`   // host and port of each RabbitMQ node in --amqp-url
 	Cluster string   `json:"cluster"` // the name that RabbitMQ gave for its cluster; empty until the relay has connected
-	// Policies contains the other settings that decide what becomes of an event, by the names of their flags, such as after-dead.
+	// Policies contains the other settings that decide whether and when an event is sent, by the names of their flags, such as after-dead.
 	Policies map[string]string `json:"policies"`
 }
 

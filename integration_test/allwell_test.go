@@ -96,6 +96,21 @@ func TestStandbyWithWrongSettingsIsReported(t *testing.T) {
 	o.takesOverFrom(owner, c)
 }
 
+func TestStandbyWhoseStatementsFailIsReported(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	c := o.consume()
+	owner := o.relay()
+	owner.says(ownsOutbox)
+	role, databaseURL := o.login()
+	o.exec("revoke select on outbox.owner from " + role)
+	o.via(databaseURL, o.amqpURL).relay()
+	o.hasProblem("can't use the outbox", "permission denied for table owner")
+	o.exec(find(t, `grant select on table .*`, o.problems()))
+	o.isWellWith(2)
+	o.takesOverFrom(owner, c)
+}
+
 // Neither fault shows to a connection that publishes nothing.
 //
 //test:slow starts a RabbitMQ of its own, and waits for the relays' tests of it

@@ -29,6 +29,7 @@ func (o *outbox) addToReport(report *event.Report) {
 			"max-attempts":      strconv.Itoa(e.MaxAttempts),
 			"max-event-bytes":   strconv.Itoa(e.MaxEventBytes),
 			"retention":         e.Retention.String(),
+			"wake":              e.Wake,
 		},
 	}
 	report.State = &event.RelayState{UptimeSeconds: time.Since(o.startedAt).Seconds(), MayUsePooler: e.db.pool.MayUsePooler()}
