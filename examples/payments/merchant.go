@@ -52,14 +52,17 @@ func credit(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 	return err
 }
 
-// declare declares the queue with its binding to the relay's exchange, and the same for dead letters.
+// declare declares the queue with its binding to the relay's exchange, and the same for dead letters. Both are quorum queues, because
+// classic ones can lose confirmed messages.
 func declare(ch *amqp.Channel) error {
 	for _, q := range []struct {
 		exchange, kind, queue, key string
 		arguments                  amqp.Table
 	}{
-		{"outbox", amqp.ExchangeTopic, "merchant.payments", "payment.captured", amqp.Table{"x-dead-letter-exchange": "merchant.dead"}},
-		{"merchant.dead", amqp.ExchangeFanout, "merchant.dead", "", nil},
+		{"outbox", amqp.ExchangeTopic, "merchant.payments", "payment.captured", amqp.Table{
+			"x-queue-type": "quorum", "x-delivery-limit": 1000, "x-dead-letter-exchange": "merchant.dead",
+		}},
+		{"merchant.dead", amqp.ExchangeFanout, "merchant.dead", "", amqp.Table{"x-queue-type": "quorum"}},
 	} {
 		if err := ch.ExchangeDeclare(q.exchange, q.kind, true, false, false, false, nil); err != nil {
 			return err

@@ -59,7 +59,7 @@ type Consumer struct {
 	last  chan struct{} // receives a value when a message of lastType has arrived
 }
 
-// Consume binds an exclusive queue to the exchange, and calls handle for each message. The demo fails if handle does, or if the connection is
+// Consume binds a quorum queue to the exchange, and calls handle for each message. The demo fails if handle does, or if the connection is
 // lost. At its end the queue and the exchange are deleted.
 func (d *Demo) Consume(url, exchange, queue string, handle func(*amqp.Delivery) error) (*Consumer, error) {
 	conn, err := amqp.Dial(url)
@@ -91,7 +91,8 @@ func (d *Demo) Consume(url, exchange, queue string, handle func(*amqp.Delivery) 
 		if conn.IsClosed() {
 			return nil
 		}
-		return errors.Join(c.ch.ExchangeDelete(exchange, false, false), conn.CloseDeadline(time.Now().Add(time.Minute)))
+		_, err := c.ch.QueueDelete(queue, false, false, false)
+		return errors.Join(err, c.ch.ExchangeDelete(exchange, false, false), conn.CloseDeadline(time.Now().Add(time.Minute)))
 	})
 	return c, nil
 }
@@ -104,13 +105,15 @@ func (c *Consumer) subscribe(conn *amqp.Connection, exchange string) (_ <-chan a
 	if err := c.ch.ExchangeDeclare(exchange, amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
 		return nil, err
 	}
-	if _, err := c.ch.QueueDeclare(c.queue, true, false, true, false, nil); err != nil {
+	// A quorum queue can't be exclusive. So if the demo is killed, RabbitMQ deletes the queue after a minute without a consumer.
+	arguments := amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum, amqp.QueueTTLArg: time.Minute.Milliseconds()}
+	if _, err := c.ch.QueueDeclare(c.queue, true, false, false, false, arguments); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(c.ch.QueueBind(c.queue, "order.#", exchange, false, nil), c.ch.Qos(prefetch, 0, false)); err != nil {
 		return nil, err
 	}
-	return c.ch.Consume(c.queue, "", false, true, false, false, nil)
+	return c.ch.Consume(c.queue, "", false, false, false, false, nil)
 }
 
 // Drain waits until all messages that are in the queue now have been handled, or returns an error after timeout.

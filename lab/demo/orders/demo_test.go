@@ -97,7 +97,7 @@ func show(t *testing.T, ctx context.Context, duration time.Duration, onRow func(
 			return ch.ExchangeDeclarePassive(own, amqp.ExchangeTopic, true, false, false, false, nil)
 		},
 		"queue": func(ch *amqp.Channel, own string) error {
-			_, err := ch.QueueDeclarePassive(own+".orders", true, false, true, false, nil)
+			_, err := ch.QueueDeclarePassive(own+".orders", true, false, false, false, nil)
 			return err
 		},
 	} {
