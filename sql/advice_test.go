@@ -29,3 +29,12 @@ func TestEnqueueNeedsTheTypesOfTheColumns(t *testing.T) {
 		t.Errorf("the payload is %s", got)
 	}
 }
+
+func TestEventsCanBeRemovedInTheTransactionThatAddedThem(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	const enqueue = "select outbox.enqueue('order', 1, 'order.placed', '{}'); "
+	wantError(t, conn, enqueue+"truncate outbox.events", "pending trigger events")
+	exec(t, conn, enqueue+"delete from outbox.events")
+	exec(t, conn, enqueue+"set constraints outbox.events_notify immediate; truncate outbox.events")
+}
