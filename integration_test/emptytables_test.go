@@ -25,6 +25,28 @@ func TestSchemaFromADumpWithoutData(t *testing.T) {
 	relay.stop()
 }
 
+// docs/setup.md, "Moving an outbox to another database".
+func TestMoveToADatabaseWhoseRelayHasRunBefore(t *testing.T) {
+	t.Parallel()
+	old := newOutbox(t)
+	c, l := old.consume(), newLedger()
+	old.relay().owns().stop()
+	old.insert(l, "waits", 3)
+	dump := old.dump("--data-only")
+
+	moved := old.shard("outbox")
+	moved.migrate()
+	moved.relay().owns().kill()
+	moved.exec("truncate outbox.source, outbox.owner, outbox.relays")
+	moved.load(dump)
+	moved.relay()
+	moved.reconcile(l, c)
+	const source = "select hashtext(id) from outbox.source"
+	if moved.count(source) != old.count(source) {
+		t.Error("the outbox has another source id now")
+	}
+}
+
 // The dump is made while a relay runs, so it also names an owner that no longer exists.
 func TestDeadEventHoldsItsKeyAfterARestore(t *testing.T) {
 	t.Parallel()
