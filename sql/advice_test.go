@@ -38,3 +38,11 @@ func TestEventsCanBeRemovedInTheTransactionThatAddedThem(t *testing.T) {
 	exec(t, conn, enqueue+"delete from outbox.events")
 	exec(t, conn, enqueue+"set constraints outbox.events_notify immediate; truncate outbox.events")
 }
+
+func TestPublicationCanListAllTablesButOwner(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	wantError(t, conn, "create publication listed for table outbox.owner", `"owner"`) // PostgreSQL 14 has other words around it
+	others := one[string](t, conn, "select string_agg('outbox.' || tablename, ', ') from pg_tables where schemaname = 'outbox' and tablename <> 'owner'")
+	exec(t, conn, "create publication listed for table "+others)
+}
