@@ -15,6 +15,8 @@ const (
 	suspectAfter = 3
 	// forgetUnconfirmedAfter is how long the count goes on without another loss. Somebody may have discarded the event meanwhile.
 	forgetUnconfirmedAfter = time.Minute
+	// unconfirmedSubject is the subject of the log line. With a subject, the line does not come again after the last loss.
+	unconfirmedSubject = "unconfirmed"
 )
 
 // unconfirmed counts how often in a row the connection to RabbitMQ was lost while one event was in flight.
@@ -48,7 +50,7 @@ func (d *Dispatcher) followUnconfirmed(f *flight) {
 	u.lastAt = time.Now()
 	if u.times >= suspectAfter {
 		d.eventLog.CountFailure(slog.LevelError, "the same event was in flight each time the connection to RabbitMQ broke: it, or one sent with it, may be the cause",
-			throttle.Cause{}, "event_type", f.Type, "error", f.mark.Error, "event_id", f.ID, "times", u.times,
+			throttle.Cause{Subject: unconfirmedSubject}, "event_type", f.Type, "error", f.mark.Error, "event_id", f.ID, "times", u.times,
 			"see", d.opts.Suggest("outbox-relay list --status PENDING --status PUBLISHING --oldest-first"))
 	}
 }

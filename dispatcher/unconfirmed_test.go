@@ -14,10 +14,14 @@ var connectionLost = event.Outcome{Verdict: event.Unknown, Reason: "EOF", RetryA
 
 func TestEventThatKeepsBreakingTheConnectionIsNamed(t *testing.T) {
 	simulate(t, func(s *simulation) {
-		s.start("relay").broker.answerType("poison", connectionLost)
+		r := s.start("relay")
+		r.broker.answerType("poison", connectionLost)
 		s.insert(100, "poison")
 		s.trickle("healthy", time.Second, 5*time.Minute)
 		s.wantLines(5, breaksTheConnection, "event_id="+s.table.rows[0].ID.String()+" times=", "events handed back")
+		r.broker.answerType("poison", acked)
+		s.wantPublishedAfter(5 * time.Minute)
+		s.wantLines(5, breaksTheConnection)
 	})
 }
 
