@@ -6,6 +6,6 @@ select e.ordering_key, e.id as event_id, e.status, since,
        extract(epoch from clock_timestamp() - since)::float8 as age,
        left(e.last_error, 1000) as last_error, {{template "count_waiting.sql" .}} as waiting_events
 from (select * from ({{template "held_keys.sql" .}}) first where status in ('FAILED', 'DEAD') limit @max_listed) e
-cross join lateral ( -- due_at is in the future, or even infinity, if somebody has made a scheduled event due by hand
-  select case when isfinite(e.due_at) and e.due_at <= now() then e.due_at else e.created_at end as since) s
+cross join lateral ( -- held_since is in the future, or even infinity, if somebody has made a scheduled event due by hand
+  select case when isfinite(e.held_since) and e.held_since <= now() then e.held_since else e.created_at end as since) s
 order by e.ordering_key

@@ -17,7 +17,7 @@ type HeldKey struct {
 	OrderingKey   string       `json:"ordering_key"`
 	EventID       uuid.UUID    `json:"event_id"`       // the event for which the others wait
 	Status        event.Status `json:"status"`         // status of this event, FAILED or DEAD
-	Since         time.Time    `json:"since"`          // when this event became due; retries do not change this time
+	Since         time.Time    `json:"since"`          // when the first waiting event became due; retries and redeliveries do not change it
 	Age           float64      `json:"age_seconds"`    // seconds from Since until now
 	LastError     *string      `json:"last_error"`     // last error of this event
 	WaitingEvents int          `json:"waiting_events"` // number of events that wait for this one, at most MaxCountedWaiting

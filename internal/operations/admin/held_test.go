@@ -50,9 +50,9 @@ func TestListHeld(t *testing.T) {
 	b.ordered("c: nothing follows", "DEAD")
 	b.ordered("d: discarded", "DISCARDED")
 	b.held("d: discarded")
-	dead := b.ordered("e: dead", "DEAD", "created_at", "now() - interval '1 hour'")
+	dead := b.ordered("e: dead", "DEAD", "created_at", "now() - interval '1 hour'", "due_at", "now()") // as after a redelivery
 	b.ordered("e: dead", "DISCARDED")
-	b.held("e: dead")
+	b.ordered("e: dead", "PENDING", "waits_for", "'key'", "waits_on", "'e: dead'", "created_at", "now() - interval '1 hour'")
 	b.held("e: dead")
 	b.ordered("e: dead", "PENDING") // no relay has met this one yet
 	b.ordered("e: dead", "PENDING", "available_at", "now() + interval '1 hour'")
