@@ -115,6 +115,15 @@ func (b *browser) see(text string) {
 	}
 }
 
+// awaitTrue waits until a JavaScript expression is true.
+func (b *browser) awaitTrue(expression string) {
+	b.tb.Helper()
+	stacktest.Eventually(b.tb, expression, func() bool {
+		isTrue, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](expression))
+		return err == nil && isTrue
+	})
+}
+
 // findBrokenWords is a script that returns the words which the page breaks in the middle, although they would fit on a line.
 const findBrokenWords = `(() => {
 	const broken = [], texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), range = document.createRange();
@@ -174,9 +183,13 @@ func TestOperationsPageInABrowser(t *testing.T) {
 	// The relay has just started, so the test makes up an hour for the chart. The relay's next report replaces it.
 	o.exec(`update outbox.relays set report = jsonb_set(report, '{history}', (
 		select jsonb_agg(jsonb_build_object('at', now() - n * interval '1 minute', 'published', (400 + 300 * sin(n / 9.0))::int,
-			'median_lag_seconds', 0.004, 'max_lag_seconds', case n % 17 when 3 then 4.2 else 0.02 end)) from generate_series(0, 59) n))`)
+			'failures', n / 50, 'backlog', n / 50, 'median_lag_seconds', 0.004, 'max_lag_seconds', case n % 17 when 3 then 4.2 else 0.02 end)) from generate_series(0, 59) n))`)
 	b.do(chromedp.Reload())
 	b.picture("overview")
+	b.awaitTrue(`document.querySelector('.fault').getBoundingClientRect().bottom < 800`) // the counts and the charts are above it
+	// A problem stays unfolded when the page renews itself.
+	b.awaitTrue(`window.unfolded = document.querySelector('details'), unfolded.open = true`)
+	b.awaitTrue(`!unfolded.isConnected && document.querySelector('details').open`)
 	b.click("See the causes", "300 events")
 	b.picture("failures")
 

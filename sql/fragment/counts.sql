@@ -35,5 +35,6 @@ select (select coalesce(jsonb_object_agg(status, n), '{}') || jsonb_build_object
        coalesce(sum(n) filter (where kind = 'paused' and is_due), 0)::bigint as paused_events,
        coalesce(sum(n) filter (where kind = 'bulk' and is_due and status <> 'PUBLISHING'), 0)::bigint as bulk_events,
        coalesce(sum(n) filter (where kind = 'live' and waits_for = 'destination'), 0)::bigint as rejected_events,
+       coalesce(sum(n) filter (where waits_for = 'key' and status = 'PENDING'), 0)::bigint as held_events,
        coalesce(sum(never_due) filter (where status = 'PENDING'), 0)::bigint as never_due
 from counted

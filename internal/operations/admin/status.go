@@ -54,6 +54,8 @@ type Status struct {
 	// Each is counted up to maxCountedEvents.
 	PausedEvents int64 `json:"paused_events"`
 	BulkEvents   int64 `json:"bulk_events"`
+	// HeldEvents are PENDING, and wait for an earlier event with the same ordering key.
+	HeldEvents int64 `json:"held_events"`
 	// RejectedEvents wait until RabbitMQ accepts events of their type again.
 	RejectedEvents int64 `json:"events_waiting_for_destination"`
 }

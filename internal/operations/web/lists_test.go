@@ -21,7 +21,19 @@ func TestHeld(t *testing.T) {
 	b.get("held")
 	b.want(200, "order 1", ids[0], `data-label="Waiting events">1<`)
 	b.get("./")
-	b.want(200, "2 events will not be tried again (DEAD)", "wait for a FAILED or DEAD one in 1 ordering key")
+	b.want(200, "2 events will not be tried again (DEAD)", "wait for a FAILED or DEAD one in 1 ordering key", "<small>1 held</small>")
+	b.get("events?status=PENDING")
+	b.want(200, "PENDING (held)", "waits for an earlier event with the ordering key order 1")
+	b.get(b.link(`href="([^"]+)">order.paid`))
+	b.want(200, "PENDING (held)")
+}
+
+func TestChartsOutlastARelay(t *testing.T) {
+	t.Parallel()
+	p := newTestPage(t)
+	p.exec(`insert into outbox.relays (instance, report) values ('ended/1', jsonb_build_object('history', jsonb_build_array(
+		jsonb_build_object('at', now() - interval '5 minutes', 'published', 1234, 'failures', 56, 'backlog', 78))))`)
+	p.open("", nil).signIn(viewerToken).want(200, "1,234 in all", "56 in all", "up to 78")
 }
 
 // TestOutage checks that the overview says what is wrong even if the database does not answer.

@@ -19,7 +19,7 @@ type overviewData struct {
 	Problems           []setup.Finding // the worst first; empty if all is well
 	BrokerDisconnected bool
 	Status             *admin.Status // nil if the database can't be read
-	Chart              *chart        // nil if no event was published in the last hour
+	Charts             *charts       // nil like Status
 }
 
 // link leads to the view that shows more about a problem. URL is relative to the overview.
@@ -56,7 +56,8 @@ func (s *server) readOverview(ctx context.Context) *overviewData {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if status, err := s.readStatus(ctx); err == nil {
-		data.Status, data.Chart = status.Status, newChart(status.History, time.Now())
+		data.Status = status.Status
+		data.Charts = newCharts(status.History, time.Now())
 		// The status contains this relay's own report, too, which would repeat the problems of its connections.
 		data.Problems = append(data.Problems, slices.DeleteFunc(status.Problems, func(f setup.Finding) bool { return has(f.Check) })...)
 	} else if !has(doctor.DatabaseCheck) {
