@@ -5,9 +5,9 @@ with deleted as (
   delete from {{.schema}}.relays where reported_at < now() - interval '7 days' and instance <> @relay::text
 ), kept as (
   -- A relay can have the same name after a restart, as in a container. The report of the earlier run is then kept under another name,
-  -- because its counts are still needed (recent_reports.sql).
+  -- because its counts are still needed (recent_reports.sql). Its state is dropped, so that nobody looks for a relay with that name.
   insert into {{.schema}}.relays (instance, reported_at, report)
-  select instance || ', run ' || coalesce(report->>'run', reported_at::text), reported_at, report from {{.schema}}.relays
+  select instance || ', run ' || coalesce(report->>'run', reported_at::text), reported_at, report - 'state' from {{.schema}}.relays
   where instance = @relay::text and report->'run' is distinct from @report::jsonb->'run' and {{template "has_counts.sql"}}
   on conflict do nothing
 )
