@@ -27,6 +27,7 @@ func (o *outbox) loseNotification(l *ledger, c *consumer, relay *process) {
 	})
 }
 
+//test:slow waits for the scans and the reports of three relays
 func TestAdviceOnTheScanIntervalStaysTrueWhenItIsFollowed(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
