@@ -7,10 +7,10 @@ LDFLAGS  := -X $(COMMAND).version=$(VERSION) -X $(COMMAND).commit=$(COMMIT)
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-setup test-on test-upgrade chaos bench bench-compare model lint fmt vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-setup test-on test-upgrade chaos bench bench-compare model lint fmt vuln check release test-release
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build ./outbox-relay
 	go build -trimpath -ldflags '$(LDFLAGS)' -o outbox-relay .
@@ -37,17 +37,20 @@ payments: ## the example: kill each process on a payment's way at each point, an
 test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_URL and AMQP_URL; PACKAGES=./listener/ for some
 	scripts/servers --always gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
 
-test-slow: test-setup ## the other tests, which take long or need more programs; PACKAGES=./publisher/ for some
+test-slow: test-setup ## the tests that take long or need more programs; PACKAGES=./publisher/ for some
 	scripts/servers --always chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
-		python3-alembic python3-celery python3-django python3-etcd python3-pika python3-psycopg python3-psycopg2 python3-sqlalchemy \
-		$$(command -v npm >/dev/null || echo nodejs npm) -- bin/with-servers scripts/test slow $(PACKAGES)
+		python3-etcd python3-pika python3-psycopg python3-psycopg2 -- bin/with-servers scripts/test slow $(PACKAGES)
+
+test-frameworks: test-setup ## the recipes for other people's ORMs and frameworks; not a part of check
+	scripts/servers --always python3-alembic python3-celery python3-django python3-psycopg python3-psycopg2 python3-sqlalchemy \
+		$$(command -v npm >/dev/null || echo nodejs npm) -- bin/with-servers scripts/test frameworks $(PACKAGES)
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \
 		"on that broker, so let OUTBOX_TEST_RABBITMQCTL name a program that works like its rabbitmqctl" >&2; exit 2; }
 	go build -o bin/with-servers ./internal/stack/with-servers
 
-test-on: ## all tests with other versions of the servers: POSTGRES=18 RABBITMQ=4.2; SUITES=test for the quick ones
+test-on: ## the quick and the slow tests with other versions of the servers: POSTGRES=18 RABBITMQ=4.2; SUITES=test for the quick ones
 	scripts/test-on $(or $(SUITES),test test-slow)
 
 test-upgrade: build ## upgrade from another revision under load, and go back; REV=v1.0.0 names it

@@ -48,7 +48,7 @@ func TestFrameworkSnippetsAreInThePrograms(t *testing.T) {
 // The programs in the folder frameworks enqueue events with the role outbox_writer. Roles belong to a whole server, so this test has one
 // of its own.
 //
-//test:slow needs Python, Node.js and the frameworks
+//test:frameworks needs Python, Node.js and the frameworks
 func TestFrameworks(t *testing.T) {
 	t.Parallel()
 	owner := newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
@@ -191,7 +191,7 @@ func (p *program) wait() string {
 	p.t.Helper()
 	<-p.ended
 	if p.err != nil {
-		p.t.Fatalf("%s: %v (`make test-slow` installs missing programs)\n%s\n%s", p.command, p.err, p.stdout.String(), tail(p.stderr.String(), 60))
+		p.t.Fatalf("%s: %v (`make test-frameworks` installs missing programs)\n%s\n%s", p.command, p.err, p.stdout.String(), tail(p.stderr.String(), 60))
 	}
 	return p.stdout.String()
 }

@@ -16,6 +16,8 @@ jobs:
           - {debian: bookworm, make: check} # PostgreSQL 15, RabbitMQ 3.10
           - {debian: trixie, make: test test-slow} # PostgreSQL 17, RabbitMQ 4.0
           - {debian: forky, make: test test-slow} # PostgreSQL 18, RabbitMQ 4.3
+          - {debian: bookworm, make: test-frameworks}
+          - {debian: trixie, make: test-frameworks}
           - {debian: bookworm, make: test-on POSTGRES=14}
           - {debian: bookworm, make: test-on POSTGRES=16}
           - {debian: bookworm, make: test-on POSTGRES=18 RABBITMQ=4.2}
