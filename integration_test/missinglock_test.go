@@ -35,7 +35,7 @@ func TestDoctorFindsAMissingLock(t *testing.T) {
 	o.allPublished()
 	stacktest.Exec(t, slow, change+"; commit")
 	o.allPublished()
-	f := o.examineOrder()
+	f := o.examine("order")
 	if f.Level != setup.Warning || !strings.Contains(f.Text, `"order/42"`) || !strings.Contains(f.Remedy.Text, "first lock the row") {
 		t.Fatalf("without a lock: %+v", f)
 	}
@@ -67,7 +67,7 @@ func TestDoctorFindsAMissingLock(t *testing.T) {
 	}
 
 	o.exec("update outbox.events set finished_at = finished_at - interval '24 hours' where sequence <= 2")
-	if f := o.examineOrder(); f.Level != setup.OK || !strings.Contains(f.Text, " 6 recent events") {
+	if f := o.examine("order"); f.Level != setup.OK || !strings.Contains(f.Text, " 6 recent events") {
 		t.Errorf("a day after the cure: %+v", f)
 	}
 }
@@ -87,7 +87,7 @@ func TestDoctorBlamesNoProducerThatLocks(t *testing.T) {
 	relay := o.relay(flags...).ready()
 	o.exec(`insert into outbox.events (aggregate_type, aggregate_id, payload, ordering_key, event_type, available_at, bulk, properties)
 		select 'test', n, '{}', key, case when n = 1 then type else 'bound' end, case when n = 1 then at::timestamptz else now() end,
-		       n = 1 and key = 'bulk', case when n = 1 and key = 'corrected' then '{"wrong": 1}'::json end
+		       n = 1 and key = 'bulk', case when n = 1 and key = 'corrected' then '{"wrong": "shop"}'::json end
 		from (values ('plain', 'bound', 'now'), ('bulk', 'bound', 'now'), ('retried', 'unbound', 'now'), ('paused', 'paused', 'now'),
 		             ('scheduled', 'bound', 'infinity'), ('redelivered', 'bound', 'now'), ('corrected', 'bound', 'now'),
 		             ('by hand', 'bound', 'now'), ('taken over', 'bound', 'now')) as k (key, type, at), generate_series(1, 2) n
@@ -102,8 +102,8 @@ func TestDoctorBlamesNoProducerThatLocks(t *testing.T) {
 	o.exec("update outbox.events set routing_key = 'bound'" + firstOf + "'retried'")
 	o.exec("select outbox.resume('paused', 'test')")
 	o.exec("update outbox.events set available_at = now()" + firstOf + "'scheduled'")
-	o.exec("update outbox.events set properties = null" + firstOf + "'corrected'")
-	o.exec("select outbox.redeliver(array_agg(id), 'test') from outbox.events" + firstOf + "any ('{corrected, redelivered}')")
+	o.mustRun("correct", "--status=DEAD", "--rename-property=wrong=app_id", "--reason=test", "--yes")
+	o.exec("select outbox.redeliver(array_agg(id), 'test') from outbox.events" + firstOf + "'redelivered'")
 	o.exec("update outbox.events set status = 'PENDING', published_at = null, attempts = 0" + firstOf + "'by hand'")
 	o.relay(flags...)
 	o.allPublished()
@@ -113,20 +113,20 @@ func TestDoctorBlamesNoProducerThatLocks(t *testing.T) {
 		where a.sequence < b.sequence and a.finished_at > b.finished_at`); n < 5 {
 		t.Errorf("event 1 is the last of only %d keys, want at least 5", n)
 	}
-	if f := o.examineOrder(); f.Level != setup.OK || !strings.Contains(f.Text, " 18 recent events") {
+	if f := o.examine("order"); f.Level != setup.OK || !strings.Contains(f.Text, " 18 recent events") {
 		t.Errorf("%+v", f)
 	}
 }
 
-// examineOrder returns doctor's finding about the order of events.
-func (o *outbox) examineOrder() setup.Finding {
+// examine returns the first finding of one of doctor's checks.
+func (o *outbox) examine(check string) setup.Finding {
 	o.tb.Helper()
 	conn := o.connect()
 	defer func() { _ = conn.Close(context.Background()) }()
 	findings, err := doctor.Examine(o.tb.Context(), conn, doctor.Options{Schema: o.schema}, new(doctor.NotificationTest))
-	i := slices.IndexFunc(findings, func(f setup.Finding) bool { return f.Check == "order" })
+	i := slices.IndexFunc(findings, func(f setup.Finding) bool { return f.Check == check })
 	if err != nil || i < 0 {
-		o.tb.Fatalf("doctor has not checked the order: %v, %+v", err, findings)
+		o.tb.Fatalf("doctor has not run the check %q: %v, %+v", check, err, findings)
 	}
 	return findings[i]
 }
