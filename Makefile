@@ -41,9 +41,11 @@ test-slow: test-setup ## the tests that take long or need more programs; PACKAGE
 	scripts/servers --always chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
 		python3-etcd python3-pika python3-psycopg python3-psycopg2 -- bin/with-servers scripts/test slow $(PACKAGES)
 
+# The recipes in TypeScript need a Node.js that runs it without a compiler. Debian's is too old, so conda-forge's is used then.
 test-frameworks: test-setup ## the recipes for other people's ORMs and frameworks; not a part of check
+	node -e 'process.exit(process.features.typescript ? 0 : 1)' 2>/dev/null || PATH=$$(scripts/conda nodejs=24):$$PATH || exit; \
 	scripts/servers --always python3-alembic python3-celery python3-django python3-psycopg python3-psycopg2 python3-sqlalchemy \
-		$$(command -v npm >/dev/null || echo nodejs npm) -- bin/with-servers scripts/test frameworks $(PACKAGES)
+		-- bin/with-servers scripts/test frameworks $(PACKAGES)
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \

@@ -10,12 +10,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// Each snippet of the page must be part of a program that TestFrameworks runs. Only its indentation as a whole may differ.
+// Each snippet of the page must be part of a program that TestFrameworks or TestTypeScriptRecipes runs.
+// Only its indentation as a whole may differ.
 func TestFrameworkSnippetsAreInThePrograms(t *testing.T) {
 	read := func(pattern string) (all string) {
 		paths, _ := filepath.Glob(pattern)
@@ -28,7 +30,8 @@ func TestFrameworkSnippetsAreInThePrograms(t *testing.T) {
 		}
 		return all
 	}
-	programs := read("frameworks/*.py") + read("frameworks/*.js") + read("frameworks/*/main.go")
+	programs := read("frameworks/*.py") + read("frameworks/*.js") + read("frameworks/*/main.go") +
+		read("frameworks/typescript/*.ts") + read("frameworks/typescript/*.sh") + read("frameworks/typescript/migrations/*.ts")
 	snippets := regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(read("../docs/replacing-a-direct-publish.md"), -1)
 	if len(snippets) == 0 {
 		t.Fatal("the page has no snippets")
@@ -45,21 +48,12 @@ func TestFrameworkSnippetsAreInThePrograms(t *testing.T) {
 	}
 }
 
-// The programs in the folder frameworks enqueue events with the role outbox_writer. Roles belong to a whole server, so this test has one
-// of its own.
+// The programs in the folder frameworks enqueue events with the role outbox_writer.
 //
 //test:frameworks needs Python, Node.js and the frameworks
 func TestFrameworks(t *testing.T) {
 	t.Parallel()
-	owner := newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
-	owner.migrate()
-	owner.exec(sql.GrantStatements("outbox"))
-	owner.exec("create role shop login in role outbox_writer; alter default privileges in schema public grant all on tables to shop")
-	writer := owner.via(strings.Replace(owner.databaseURL, "//postgres:", "//shop:", 1), owner.amqpURL)
-	if writer.databaseURL == owner.databaseURL {
-		t.Fatal("the writer has the owner's login")
-	}
-
+	owner, writer := newOutboxWithWriter(t)
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("frameworks")); err != nil {
 		t.Fatal(err)
@@ -113,6 +107,60 @@ func TestFrameworks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The programs in frameworks/typescript are checked by the compiler, and run with the role outbox_writer. Drizzle and Knex also apply the
+// outbox's migration. Prisma does not, because its migrations need a native engine that is not in npm.
+//
+//test:frameworks needs Node.js and the ORMs
+func TestTypeScriptRecipes(t *testing.T) {
+	t.Parallel()
+	owner, writer := newOutboxWithWriter(t)
+	dir := t.TempDir()
+	must(t, os.CopyFS(dir, os.DirFS("frameworks/typescript")))
+	ownerEnv := append(owner.env(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"),
+		"PRISMA_SCHEMA_ENGINE_BINARY=/bin/false", "CHECKPOINT_DISABLE=1") // so that Prisma neither downloads that engine nor looks for updates
+	runProgram(t, dir, nil, "npm ci --no-audit --no-fund --prefer-offline")
+	runProgram(t, dir, ownerEnv, "npx prisma generate")
+	runProgram(t, dir, nil, "npx tsc")
+
+	for tool, migrate := range map[string]string{"prisma": "outbox-relay migrate", "drizzle": "sh migrate_drizzle.sh", "knex": "sh migrate_knex.sh"} {
+		t.Run(tool, func(t *testing.T) {
+			o := *owner
+			o.tb = t
+			o.exec("drop schema if exists outbox cascade; drop table if exists orders, knex_migrations, knex_migrations_lock")
+			runProgram(t, dir, ownerEnv, "env "+migrate) // env uses the PATH of ownerEnv
+			if f := o.examine("definitions"); f.Level != setup.OK {
+				t.Errorf("after the migration: %+v", f)
+			}
+			o.exec(sql.GrantStatements("outbox"))
+			o.exec("create table if not exists orders (id int primary key, total int not null)")
+
+			start := func(action string) *program {
+				return startProgram(t, dir, writer.env(), "node with_"+tool+".ts "+action)
+			}
+			checkRecipe(t, &o, start)
+			start("list").wait()
+			if n := o.count(`select count(*) from outbox.events where payload::jsonb = '[1, "two"]'`); n != 1 {
+				t.Errorf("%d events have the array as their payload, want 1", n)
+			}
+		})
+	}
+}
+
+// newOutboxWithWriter returns a migrated outbox twice: with its owner's login, and with one that has the role outbox_writer and may use
+// the tables of the schema public. Roles belong to a whole server, so it starts a PostgreSQL of its own.
+func newOutboxWithWriter(t *testing.T) (owner, writer *outbox) {
+	t.Helper()
+	owner = newOutboxAt(t, stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL, "outbox")
+	owner.migrate()
+	owner.exec(sql.GrantStatements("outbox"))
+	owner.exec("create role shop login in role outbox_writer; alter default privileges in schema public grant all on tables to shop")
+	writer = owner.via(strings.Replace(owner.databaseURL, "//postgres:", "//shop:", 1), owner.amqpURL)
+	if writer.databaseURL == owner.databaseURL {
+		t.Fatal("the writer has the owner's login")
+	}
+	return owner, writer
 }
 
 // checkRecipe checks a program that adds 10 to the total of order 42, and enqueues an event with the new total. start starts it with the
