@@ -125,6 +125,7 @@ func mayDoOnlyWhatTheFunctionsDo(t *testing.T, operator, writer string) {
 		"set search_path = pg_temp, outbox",
 		"select * from outbox.discard(array['" + id + "'::uuid], 'a test event', os_user => 'ann')",
 		"select * from outbox.redeliver(array['" + id + "'::uuid], 'it is discarded, so this does nothing')",
+		"select * from outbox.correct(array['" + id + "'::uuid], 'nor does this', routing_key => 'x')",
 	} {
 		if _, err := conn.Exec(t.Context(), allowed); err != nil {
 			t.Errorf("an operator's %s: %v", allowed, err)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"crypto/rand"
 	"slices"
 	"strings"
 	"testing"
@@ -90,6 +91,25 @@ func TestCorrectionReleasesHeldEventsOnlyAfterTheyAreCorrected(t *testing.T) {
 	})
 	if r.Changed != batchSize+1 || len(p.Warnings) > 0 {
 		t.Errorf("%+v, %q", r, p.Warnings)
+	}
+}
+
+// A migration grants nothing, so at first operators lack the function.
+func TestCorrectionNeedsItsGrantAndNoUpdate(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	change := withCorrection(byIDs("correct", b.event("DEAD")), Correction{Headers: map[string]string{"a": "b"}})
+	role := "operator_" + strings.ToLower(rand.Text()[:8])
+	b.exec(strings.ReplaceAll(`create role ROLE; grant usage on schema "o""ut'box" to ROLE; grant select on events, schema_version, inbox to ROLE;
+		set role ROLE`, "ROLE", role))
+	defer b.exec("reset role; drop owned by " + role + "; drop role " + role)
+	_, err := b.Apply(t.Context(), change, b.preview(change).Selection, func(Result) {})
+	if err == nil || !strings.Contains(err.Error(), "migrate --grants") {
+		t.Errorf("without the grant: %v", err)
+	}
+	b.exec("reset role; grant execute on function correct to " + role + "; set role " + role)
+	if remarks := b.apply(change); remarks[0] != "done" {
+		t.Error(remarks)
 	}
 }
 
