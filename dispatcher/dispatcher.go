@@ -163,7 +163,6 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	defer cancel()
 	var reports sync.WaitGroup
 	reports.Go(func() { d.saveReports(ctx) })
-	reports.Go(func() { d.countBacklog(ctx) })
 	defer d.eventLog.FlushAll()
 
 	reason := ReasonStart

@@ -296,6 +296,7 @@ func (*fakeSession) Prune(context.Context) (scanner.PruneResult, time.Duration, 
 func (s *fakeSession) CountBacklog(context.Context) (events int, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.statements["count backlog"]++
 	for _, row := range s.rows {
 		if isUnpublished(row) {
 			events++

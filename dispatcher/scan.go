@@ -110,6 +110,8 @@ type scanWorker struct {
 	parts chan<- scanPart
 	// lastType contains, for each kind of gate, the event type after which the next scan continues its list; "" means from the start.
 	lastType map[scanner.WaitsFor]string
+	// countedMinute is the start of the last minute in which the backlog was counted.
+	countedMinute time.Time
 }
 
 // run scans once for each request, and sends the results to the loop. It returns when ctx is done.
@@ -146,6 +148,7 @@ func (w *scanWorker) scan(ctx context.Context, args *scanner.CommonArgs) error {
 	w.logDead(ctx, slices.Contains(found.Parked, scanner.ForOperator))
 	w.logHeld(ctx, keyMayBeStuck)
 	w.logPauses(found.Pauses)
+	w.countBacklogAfterScan(ctx, args, found)
 	return nil
 }
 

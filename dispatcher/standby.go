@@ -3,6 +3,7 @@ package dispatcher
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -187,10 +188,15 @@ func (s *standby) awaitNextLook(ctx context.Context) {
 
 // awaitBroker waits until events can be published, because a relay without RabbitMQ must not own the outbox. It returns false if ctx is done.
 func (d *Dispatcher) awaitBroker(ctx context.Context) bool {
+	countCtx, stopCounting := context.WithCancel(ctx)
+	var counting sync.WaitGroup
+	counting.Go(func() { d.countBacklogWithoutBroker(countCtx) })
 	select {
 	case <-d.broker.Ready():
 	case <-ctx.Done():
 	}
+	stopCounting()
+	counting.Wait()
 	return ctx.Err() == nil
 }
 

@@ -33,9 +33,10 @@ func (s *Scanner) ReadGauges(ctx context.Context) (Gauges, error) {
 	return rows[0], nil
 }
 
-// CountBacklog returns the number of events that are due or FAILED, but at most event.MaxBacklog.
+// CountBacklog returns the number of events that are due or FAILED, but at most event.MaxBacklog. It counts as a part of the last Scan,
+// like FindParked.
 func (s *Scanner) CountBacklog(ctx context.Context) (int, error) {
-	rows, err := queryAll(ctx, s.query, pgx.RowTo[int], s.statements.CountBacklog, pgx.StrictNamedArgs{"max_counted": event.MaxBacklog})
+	rows, err := queryAll(ctx, s.querySlowly, pgx.RowTo[int], s.statements.CountBacklog, pgx.StrictNamedArgs{"max_counted": event.MaxBacklog})
 	if err != nil {
 		return 0, fmt.Errorf("counting the backlog: %w", err)
 	}

@@ -28,7 +28,7 @@ type Options struct {
 }
 
 // Scanner works on one outbox. Only one goroutine at a time may call Claim or TakeOver, and the same holds for Scan, FindParked,
-// CountDead or CountHeld, and for Prune. Any goroutine may call the other methods. The Scanner starts no goroutine.
+// CountDead, CountHeld or CountBacklog, and for Prune. Any goroutine may call the other methods. The Scanner starts no goroutine.
 type Scanner struct {
 	opts       Options
 	statements *sql.Statements

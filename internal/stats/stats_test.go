@@ -17,13 +17,13 @@ func TestTuningEndsInANumber(t *testing.T) {
 		missed        int64
 		table, advice string
 	}{
-		{5, "notify", 0, "[{1 false 131} {5 true 35} {30 false 15}] 0", "Keep 5s: no event had to wait"},
-		{5, "notify", 2, "[{1 false 131} {5 true 35} {30 false 15}] 2", "Choose 1s: in the last day, 2 of 2 events"},
-		{60, "notify", 2, "[{1 false 131} {60 true 13} {120 false 13}] 2", "Choose 1s"},
-		{1, "notify", 2, "[{0.2 false 431} {1 true 131} {5 false 35}] 2", "Keep 1s: in the last day, 2 of 2 events"},
-		{1, "notify", 0, "[{0.2 false 431} {1 true 131} {5 false 35}] 0", "Choose 5s"},
-		{5, "none", 0, "[{1 false 127} {5 true 31} {30 false 11}] 3", "Choose 1s"},
-		{0.01, "none", 0, "[{0.01 true 6127} {5 false 31}] 3", "Keep 10ms"},
+		{5, "notify", 0, "[{1 false 130} {5 true 34} {30 false 14}] 0", "Keep 5s: no event had to wait"},
+		{5, "notify", 2, "[{1 false 130} {5 true 34} {30 false 14}] 2", "Choose 1s: in the last day, 2 of 2 events"},
+		{60, "notify", 2, "[{1 false 130} {60 true 12} {120 false 12}] 2", "Choose 1s"},
+		{1, "notify", 2, "[{0.2 false 430} {1 true 130} {5 false 34}] 2", "Keep 1s: in the last day, 2 of 2 events"},
+		{1, "notify", 0, "[{0.2 false 430} {1 true 130} {5 false 34}] 0", "Choose 5s"},
+		{5, "none", 0, "[{1 false 126} {5 true 30} {30 false 10}] 3", "Choose 1s"},
+		{0.01, "none", 0, "[{0.01 true 6126} {5 false 30}] 3", "Keep 10ms"},
 	} {
 		got := Tune([]SavedReport{{IsOwner: true, Report: event.Report{
 			ScanIntervalSeconds: c.seconds, Wake: c.wake, ListenerConnected: c.wake == "notify", Events: 2,

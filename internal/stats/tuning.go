@@ -12,8 +12,8 @@ import (
 const (
 	// An idle relay writes a heartbeat for each scan, but at most maxHeartbeatsPerMinute.
 	maxHeartbeatsPerMinute = 120
-	// Whatever the interval, the relay checks the schema's version six times a minute, and counts the backlog once.
-	checksPerMinute = 7
+	// Whatever the interval, the relay checks the schema's version six times a minute.
+	checksPerMinute = 6
 	// An idle listener checks its connection with pings.
 	pingsPerMinute = 4
 
