@@ -161,17 +161,18 @@ func (d *Dispatcher) DatabaseError() error { return d.outage.err() }
 func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	graceCtx, cancel := withGrace(ctx, d.opts.Grace)
 	defer cancel()
-	var reports sync.WaitGroup
-	reports.Go(func() { d.saveReports(ctx) })
+	var background sync.WaitGroup
+	background.Go(func() { d.saveReports(ctx) })
 	defer d.eventLog.FlushAll()
 
 	reason := ReasonStart
 	for id := scanner.FirstTerm(); ; id++ {
-		hasReplaced, isOwner := d.standBy(ctx, id, reason == ReasonStart)
+		replaced, isOwner := d.standBy(ctx, id, reason == ReasonStart)
 		if !isOwner {
 			break
 		}
-		if hasReplaced {
+		if replaced != nil {
+			background.Go(func() { d.logReplacement(ctx, replaced.Instance) })
 			reason = ReasonStart
 		}
 		var err error
@@ -195,7 +196,7 @@ func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 			d.outage.wait(ctx, err)
 		}
 	}
-	reports.Wait()
+	background.Wait()
 	d.saveLastReport(graceCtx)
 	return unmarked
 }

@@ -65,6 +65,23 @@ func TestOnlyAnOwnerThatHasNotGivenUpIsLoggedAsFailed(t *testing.T) {
 	})
 }
 
+func TestEventsDoNotWaitForTheCauseOfATakeover(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		owner := s.start("owner")
+		standby := s.start("standby")
+		standby.setFault(slow(time.Hour, "is connected"))
+		owner.setFault(failing())
+		s.insert(1, "test")
+		for len(s.lines(`msg="this relay owns the outbox" relay=standby`)) == 0 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		s.wantPublishedAfter(100 * time.Millisecond)
+		s.wantLines(0, ownerHasFailed)
+		time.Sleep(ownerTimeout)
+		s.wantLines(1, ownerHasFailed, "its heartbeat has stopped")
+	})
+}
+
 const ownerHasFailed = `level=WARN msg="the owner of the outbox has failed: this relay takes over"`
 
 func TestLogSaysWhenProblemsAreOver(t *testing.T) {

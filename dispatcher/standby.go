@@ -28,15 +28,17 @@ type standby struct {
 	askedAt       time.Time // when it has asked the owner for that heartbeat; zero if it has not
 }
 
-// standBy waits until this relay owns the outbox, in the term id. isOwner is false if ctx is done first. hasReplaced is true if another relay
-// was the owner until then. isStart is true for a relay that has just started, and so has not seen the notifications of events that may wait.
-func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) (hasReplaced, isOwner bool) {
+// standBy waits until this relay owns the outbox, in the term id. isOwner is false if ctx is done first. replaced is the other relay that was
+// the owner until then, or nil. isStart is true for a relay that has just started, and so has not seen the notifications of events that may wait.
+func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool) (replaced *scanner.Owner, isOwner bool) {
 	s := &standby{Dispatcher: d, id: id, hasNews: isStart}
 	for d.awaitBroker(ctx) {
 		isOwner, err := s.look(ctx)
 		switch {
+		case isOwner && s.isFree():
+			return nil, true
 		case isOwner:
-			return !s.isFree(), true
+			return &s.owner, true
 		case err != nil:
 			// Notifications may have been lost. The owner may have had the same trouble, so the wait for its answer begins again.
 			s = &standby{Dispatcher: d, id: id, hasNews: true, hasFailed: true}
@@ -46,7 +48,7 @@ func (d *Dispatcher) standBy(ctx context.Context, id scanner.Term, isStart bool)
 			s.awaitNextLook(ctx)
 		}
 	}
-	return false, false
+	return nil, false
 }
 
 // look reads the owner and its heartbeat, and takes over if it may. It reports whether this relay owns the outbox now.
@@ -122,9 +124,6 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 	if !keepsOutage {
 		s.outage.end()
 	}
-	if !s.isFree() {
-		s.logReplacement(ctx)
-	}
 	if !isRenewal {
 		s.opts.Logger.Info("this relay owns the outbox", "previous_owner", cmp.Or(s.owner.Instance, "none"))
 	}
@@ -132,11 +131,12 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 }
 
 // logReplacement logs that this relay has taken the outbox from an owner that had not given it up, and what has become of that owner.
-func (s *standby) logReplacement(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval) // events wait meanwhile
+// It runs beside the new term, so that events do not wait for its statement.
+func (d *Dispatcher) logReplacement(ctx context.Context, previousOwner string) {
+	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 	defer cancel()
 	var cause string
-	switch isConnected, err := s.table.IsConnected(ctx, s.owner.Instance); {
+	switch isConnected, err := d.table.IsConnected(ctx, previousOwner); {
 	case err != nil:
 		cause = "its heartbeat has stopped"
 	case isConnected:
@@ -144,7 +144,7 @@ func (s *standby) logReplacement(ctx context.Context) {
 	default:
 		cause = "it has no connection to PostgreSQL: its process has died, or can't reach the server"
 	}
-	s.opts.Logger.Warn("the owner of the outbox has failed: this relay takes over", "previous_owner", s.owner.Instance, "cause", cause)
+	d.opts.Logger.Warn("the owner of the outbox has failed: this relay takes over", "previous_owner", previousOwner, "cause", cause)
 }
 
 // logLoss logs that a term of this relay was ended from outside, and by whom.
