@@ -50,6 +50,19 @@ func TestBacklogIsReportedWhileRabbitMQIsAway(t *testing.T) {
 	})
 }
 
+func TestIdleRelaysReportWhenAnotherStarts(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		relays := []*simulatedRelay{s.start("owner"), s.start("standby")}
+		time.Sleep(20 * time.Minute)
+		s.start("new")
+		for _, r := range relays {
+			if period := r.savedReport().PeriodSeconds; period < 20*60 {
+				t.Errorf("the %s has last reported %.0f s after its start", r.session.instance, period)
+			}
+		}
+	})
+}
+
 func TestRelayThatStopsSavesItsLastCounts(t *testing.T) {
 	simulate(t, func(s *simulation) {
 		r := s.start("relay")

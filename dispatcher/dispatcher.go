@@ -117,6 +117,9 @@ type Dispatcher struct {
 	scanInterval    atomic.Int64  // in nanoseconds
 	intervalChanged chan struct{} // wakes the loop or the standby
 	reportNow       chan struct{}
+
+	hasHeardRelay  atomic.Bool       // whether another relay has sent a notification since saveReports last looked
+	reportForRelay throttle.Throttle // limits the reports that such notifications cause at once
 }
 
 // New returns a Dispatcher without starting it. If listener is nil, only polling finds events.

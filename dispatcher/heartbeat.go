@@ -53,6 +53,7 @@ func (d *Dispatcher) writeHeartbeats(ctx context.Context, id scanner.Term, h *he
 			nextAt = earlier(nextAt, time.Now().Add(heartbeatInterval))
 			continue
 		case <-d.listener.RelayNotified(): // a standby asks
+			d.reportAfterRelayNotification()
 		case <-time.After(time.Until(nextAt)):
 		}
 

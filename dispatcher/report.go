@@ -32,6 +32,9 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		isSame := report.Events == saved.Events && report.ListenerConnected == saved.ListenerConnected &&
 			report.ScanIntervalSeconds == saved.ScanIntervalSeconds && report.MissedNotifications == saved.MissedNotifications &&
 			report.NotificationsFail == saved.NotificationsFail && lastMinute(&report) == lastMinute(&saved)
+		if d.hasHeardRelay.Swap(false) {
+			savedAt = time.Time{}
+		}
 		isDue := !isSame || time.Since(savedAt) >= idleReportInterval
 		isOutage := d.outage.err() != nil
 		// A new problem is worth an attempt even in an outage, which may concern only the table events.
@@ -45,6 +48,16 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		} else if ctx.Err() == nil && !isOutage && failureLog.Allow() {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
 		}
+	}
+}
+
+// reportAfterRelayNotification makes the relay save its report even if that has not changed, because the relay that has sent the
+// notification may have just started. `outbox-relay status` takes a dead relay for replaced if another has started after its last report, so
+// the report has to show that both ran together. After further notifications within a minute, the report waits for its regular time.
+func (d *Dispatcher) reportAfterRelayNotification() {
+	d.hasHeardRelay.Store(true)
+	if d.reportForRelay.Allow() {
+		d.ReportNow()
 	}
 }
 

@@ -177,6 +177,7 @@ func (s *standby) awaitNextLook(ctx context.Context) {
 	case <-time.After(wait):
 	case <-s.intervalChanged:
 	case <-s.listener.RelayNotified(): // the owner may have given up the outbox
+		s.reportAfterRelayNotification()
 	case <-s.listener.ConnectionChanged(): // notifications may have been lost
 		s.hasNews = true
 	case <-s.listener.Requested():
