@@ -158,7 +158,7 @@ func (s *session) sendAlone(m *message, ch *channel) {
 	case errors.Is(cause, errConfirmTimeout) && time.Since(d.sentAt) >= s.opts.ConfirmTimeout/2: // newer ones may have been just on their way
 		s.history.recordSilentType(m.Type)
 	case isLoginRefused(cause, m.dest):
-		s.abort(explain(cause, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired"))
+		s.abort(explainRefusedLogin(cause))
 	case isExchangeDenied(cause) && m.dest.exchange == s.opts.Exchange: // the settings are the cause, and not the event
 		s.abort(fmt.Errorf("%w: %w", errExchangeDenied, s.opts.explainExchangeError(cause, vhost)))
 	case isExchangeDenied(cause):

@@ -125,6 +125,11 @@ func isLoginRefused(err error, dest destination) bool {
 		!strings.Contains(dest.exchange+dest.routingKey, plugin)
 }
 
+// explainRefusedLogin adds an explanation to an error for which isLoginRefused is true.
+func explainRefusedLogin(err error) error {
+	return explain(err, "RabbitMQ no longer accepts the login of this connection, for example because its token has expired")
+}
+
 // isTopicDenied reports whether RabbitMQ denied a message because the user has no permission for its routing key. In this case the user
 // may publish to the exchange with other routing keys (https://www.rabbitmq.com/docs/access-control#topic-authorisation).
 func isTopicDenied(err error) bool {

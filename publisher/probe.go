@@ -20,22 +20,32 @@ const firstProbeDelay = time.Second
 // A refusal is only reported, and does not end the session, because events may name other exchanges.
 func (p *Publisher) probe(s *session) {
 	for wait := min(firstProbeDelay, p.opts.ProbeInterval); chans.Sleep(s.ctx, wait, nil); wait = p.opts.ProbeInterval {
-		if s.hasEventsInFlight() && p.Node().Refusal == "" { // their outcomes tell
+		if s.hasEventsInFlight() && p.Node().Refusal == "" { // RabbitMQ's answers to these events show a refusal or an alarm, too
 			continue
 		}
-		err := s.request(p.opts.checkWritePermission)
-		switch {
-		case isTopicDenied(err): // the user may publish with other routing keys, and RabbitMQ would log an error for each further probe
-			p.setRefusal(nil)
+		if !p.handleProbeResult(s, s.request(p.opts.checkWritePermission)) {
 			return
-		case replyCode(err) == amqp.NotFound && p.opts.ExchangeType != "":
-			p.setRefusal(errors.New("the exchange was deleted, and its bindings with it; declare it again, and bind the queues"))
-		case isExchangeDenied(err):
-			p.setRefusal(p.opts.explainExchangeError(err, s.endpoint.uri.Vhost))
-		case err == nil:
-			p.setRefusal(nil)
 		}
 	}
+}
+
+// handleProbeResult acts on RabbitMQ's answer to a probe, and reports whether the probes of the session go on.
+func (p *Publisher) handleProbeResult(s *session, err error) bool {
+	switch {
+	case isLoginRefused(err, destination{exchange: p.opts.Exchange}): // the next connection reads the token again
+		s.abort(explainRefusedLogin(err))
+		return false
+	case isTopicDenied(err): // the user may publish with other routing keys, and RabbitMQ would log an error for each further probe
+		p.setRefusal(nil)
+		return false
+	case replyCode(err) == amqp.NotFound && p.opts.ExchangeType != "":
+		p.setRefusal(errors.New("the exchange was deleted, and its bindings with it; declare it again, and bind the queues"))
+	case isExchangeDenied(err):
+		p.setRefusal(p.opts.explainExchangeError(err, s.endpoint.uri.Vhost))
+	case err == nil:
+		p.setRefusal(nil)
+	}
+	return true
 }
 
 // setRefusal records the result of a probe, and logs it if it has changed.

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 )
@@ -240,6 +242,19 @@ func TestTopicPermission(t *testing.T) {
 	if r := outcomes[5].Reason; !strings.Contains(r, `no permission to publish to exchange "outbox" with routing key "b"`) {
 		t.Error(r)
 	}
+}
+
+func TestProbeReconnectsIfTheTokenHasExpired(t *testing.T) {
+	t.Parallel()
+	b := start(t, options(stacktest.NewVhost(t)))
+	const reason = "ACCESS_REFUSED - access to exchange 'outbox' in vhost '/' refused for user 'relay', " +
+		"backend rabbit_auth_backend_oauth2 returned an error: Provided JWT token has expired"
+	b.handleProbeResult(b.currentSession(), &amqp.Error{Code: amqp.AccessRefused, Reason: reason, Server: true, Recover: true})
+	if refusal := b.Node().Refusal; refusal != "" {
+		t.Fatal("the exchange is blamed: ", refusal)
+	}
+	stacktest.Eventually(t, "connected again", func() bool { return strings.Count(b.logs.String(), "connected to RabbitMQ") == 2 })
+	b.wantLogged("its token has expired", 1)
 }
 
 func TestExchangeOfAnotherType(t *testing.T) {
