@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -39,6 +40,25 @@ func TestConnectsAgain(t *testing.T) {
 		strings.Contains(text, "ACCESS_REFUSED") {
 		t.Error(text)
 	}
+}
+
+func TestConnectionThatKeepsBreakingIsLoggedOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var losses lossLog
+		logged := 0
+		for range 150 {
+			time.Sleep(time.Second)
+			if losses.allow(time.Second) {
+				logged++
+			}
+		}
+		if want := maxLoggedLosses + 2; logged != want {
+			t.Errorf("%d losses were logged in 150 s, want %d", logged, want)
+		}
+		if !losses.allow(2 * stableSessionAge) {
+			t.Error("the loss of a stable connection was not logged")
+		}
+	})
 }
 
 // An alarm affects the whole broker, so this test has a broker of its own.

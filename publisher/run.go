@@ -18,7 +18,26 @@ const (
 	maxReconnectDelay = 4 * time.Second
 	// stableSessionAge is the age of a session after which the delays between attempts to connect begin with minReconnectDelay again.
 	stableSessionAge = 10 * time.Second
+	// maxLoggedLosses is the number of lost connections, without a stable session in between, after which only one a minute is logged.
+	maxLoggedLosses = 10
 )
+
+// lossLog keeps a connection that breaks again and again from flooding the log. Only the goroutine of Run uses it.
+type lossLog struct {
+	losses   int // since the last stable session
+	throttle throttle.Throttle
+	isQuiet  bool // whether the last loss was not logged, so that the log still says that the relay is connected
+}
+
+// allow records the loss of a session that has lasted for age, and reports whether to log it.
+func (l *lossLog) allow(age time.Duration) bool {
+	if age > stableSessionAge {
+		l.losses = 0
+	}
+	l.losses++
+	l.isQuiet = !l.throttle.Allow() && l.losses > maxLoggedLosses
+	return !l.isQuiet
+}
 
 // Run keeps a connection to RabbitMQ until ctx is done. Then it closes the connection. Before you cancel ctx, wait for the
 // outcomes of all events, because confirms that arrive later are lost.
@@ -26,14 +45,17 @@ func (p *Publisher) Run(ctx context.Context) {
 	// The delays differ at random, so that many relays do not reconnect at the same moment.
 	delays := backoff.ExponentialBackOff{InitialInterval: minReconnectDelay, MaxInterval: maxReconnectDelay, Multiplier: 2, RandomizationFactor: 0.1}
 	var outage throttle.Throttle
+	var losses lossLog
 	wasDenied := false // if so, connecting fails until RabbitMQ accepts messages for the configured exchange
 	for ctx.Err() == nil {
 		s, err := p.connect(ctx, func(s *session) error { return s.declareExchange(wasDenied) })
 		if err == nil {
 			outage.Reset()
 			connectedAt := time.Now()
-			err = p.runSession(ctx, s)
-			outage.Allow() // runSession has logged that the connection is lost
+			err = p.runSession(ctx, s, &losses)
+			if !losses.isQuiet {
+				outage.Allow() // runSession has logged that the connection is lost
+			}
 			wasDenied = errors.Is(err, errExchangeDenied)
 			if time.Since(connectedAt) > stableSessionAge || errors.Is(err, errConfirmTimeout) { // one queue must not keep the others waiting
 				delays.Reset()
@@ -42,6 +64,7 @@ func (p *Publisher) Run(ctx context.Context) {
 			p.setState(nil, State{Reason: err.Error()})
 			p.onConnectError(err)
 			if ctx.Err() == nil && outage.Allow() {
+				losses.isQuiet = false
 				downFor, _ := outage.Age()
 				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor.Round(time.Second))
 			}
@@ -73,16 +96,19 @@ func (p *Publisher) connect(ctx context.Context, prepare func(*session) error) (
 }
 
 // runSession lets Publish use s until it is lost or ctx is done. Then it closes the session, and returns the reason.
-func (p *Publisher) runSession(ctx context.Context, s *session) error {
+func (p *Publisher) runSession(ctx context.Context, s *session, losses *lossLog) error {
 	defer s.close()
-	p.opts.Logger.Info("connected to RabbitMQ", "url", s.endpoint.redacted, "exchange", p.opts.Exchange)
+	connectedAt := time.Now()
+	if !losses.isQuiet {
+		p.opts.Logger.Info("connected to RabbitMQ", "url", s.endpoint.redacted, "exchange", p.opts.Exchange)
+	}
 	p.setState(s, State{Connected: true})
 	if p.opts.ProbeInterval > 0 {
 		s.goroutines.Go(func() { p.probe(s) })
 	}
 	cause := p.watch(ctx, s)
 	p.setState(nil, State{Reason: errorText(cause)})
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && losses.allow(time.Since(connectedAt)) {
 		p.opts.Logger.Warn("lost the connection to RabbitMQ", "error", errorText(cause), "url", s.endpoint.redacted)
 	}
 	if errors.Is(cause, errConfirmTimeout) {
