@@ -50,8 +50,8 @@ func (d *Dispatcher) logDead(ctx context.Context, hasDead bool) {
 	}
 }
 
-// logHeld is called after each scan. mayBeStuck is true if the scan has seen a key whose events are held behind one that waits for
-// something else, which may be only its turn.
+// logHeld is called after each scan. mayBeStuck is true if the scan has seen an ordering key whose held events can't go on yet. The
+// earlier event of that key may be stuck, or may just not have been sent yet. CountHeld counts only the keys with a stuck one.
 func (d *Dispatcher) logHeld(ctx context.Context, mayBeStuck bool) {
 	p := &d.stuckLog.held
 	if mayBeStuck {

@@ -15,7 +15,8 @@ const (
 	suspectAfter = 3
 	// forgetUnconfirmedAfter is how long the count goes on without another loss. Somebody may have discarded the event meanwhile.
 	forgetUnconfirmedAfter = time.Minute
-	// unconfirmedSubject is the subject of the log line. With a subject, the line does not come again after the last loss.
+	// unconfirmedSubject is the subject of the log line. For a line without a subject, throttle.Summary would log the repeats that it has held
+	// back up to a minute later, and so would blame the event after the connection has stopped breaking.
 	unconfirmedSubject = "unconfirmed"
 )
 

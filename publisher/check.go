@@ -91,7 +91,8 @@ func (o *Options) checkWritePermission(ch *amqp.Channel) error {
 	if err := ch.Tx(); err != nil {
 		return err
 	}
-	test := amqp.Publishing{Headers: amqp.Table{"x-recent-history-no-store": true}} // such an exchange would keep it in spite of the rollback
+	// Without this header, an exchange of the type x-recent-history would store the message in spite of the rollback.
+	test := amqp.Publishing{Headers: amqp.Table{"x-recent-history-no-store": true}}
 	if err := ch.Publish(o.Exchange, "outbox-relay.test", false, false, test); err != nil {
 		return err
 	}

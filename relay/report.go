@@ -62,7 +62,8 @@ func (o *outbox) updateProblems() {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// If only an error's text has changed, the next regular report is soon enough. It may differ with each attempt.
+	// Report at once only if a problem has begun or ended. The text of an error may differ with each attempt to connect, so a new text
+	// waits for the next regular report.
 	hasSameParts := slices.EqualFunc(fieldsOf(&lasting), fieldsOf(&o.lastingProblems), func(a, b *string) bool { return (*a == "") == (*b == "") })
 	o.lastingProblems = lasting
 	if !hasSameParts && o.dispatcher != nil {

@@ -37,7 +37,7 @@ func (r *reloader) reload() {
 	if err != nil {
 		text := strings.ReplaceAll(err.Error(), "\n", "; ")
 		r.env.Log.Error("settings not changed, because the new settings are wrong", "error", text)
-		r.problem.Store("the relay would not start with it: " + text)
+		r.problem.Store("the file is wrong, so a restart would fail, too: " + text)
 		return
 	}
 	changed := false
