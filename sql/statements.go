@@ -80,6 +80,7 @@ type OperatorStatements struct {
 	Pause              string
 	Resume             string
 	ListPauses         string
+	SortForCorrection  string
 	SortNewestFirst    string
 	CountPrunable      string
 	CountFailures      string

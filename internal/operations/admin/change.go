@@ -157,19 +157,16 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 	}
 	statement, size := o.sql.Discard, batchSize
 	args := pgx.StrictNamedArgs{"reason": c.Reason, "os_user": zeronull.Text(c.By), "statuses": s.Filter.statuses()}
-	oldestFirst := false
 	switch c.Action {
 	case "redeliver":
 		statement = o.sql.Redeliver
 		args["queue"] = c.Queue
 		args["bulk"] = s.Count > maxLiveRedelivery
 		args["rate"] = nil
-		oldestFirst = true
 	case "correct":
 		statement = o.sql.Correct
 		maps.Copy(args, c.Correction.args())
 		args["bulk"] = s.Count > maxLiveRedelivery
-		oldestFirst = !s.mayHaveHeldEvents()
 	}
 	if c.Rate > 0 {
 		size, args["rate"] = int(min(max(c.Rate, 1), batchSize)), c.Rate
@@ -186,7 +183,7 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 	refused := func(id string, err error) {
 		r.add(Remark{ID: uuid.MustParse(id), Error: "the database refuses to change it: " + err.Error()})
 	}
-	err := o.forEachBatch(ctx, s, size, oldestFirst, func(ids []string) error {
+	err := o.forEachBatch(ctx, c.Action, s, size, func(ids []string) error {
 		if err := c.waitForTurn(ctx, len(ids)); err != nil {
 			return err
 		}
@@ -205,28 +202,74 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 
 // forEachBatch splits the selected events into batches of up to size events, and calls change with the ids of each batch.
 //
-// A discard must begin with the newest event. Each transaction releases the events that waited for the discarded ones, so in another order
-// relays would send events that are about to be discarded. The same holds for a correction that includes held events.
-func (o *Outbox) forEachBatch(ctx context.Context, s Selection, size int, oldestFirst bool, change func(ids []string) error) (err error) {
-	page := PageRequest{Limit: maxLimit, OldestFirst: oldestFirst} // large, because PostgreSQL may read all remaining events for each page
-	for ids := s.IDs; ; {
-		if s.IDs == nil {
-			ids, page.After, err = o.listIDs(ctx, s.Filter, page)
-		} else if !oldestFirst {
-			ids, err = query(ctx, o, o.sql.SortNewestFirst, pgx.StrictNamedArgs{"event_ids": ids}, pgx.RowTo[string])
-		}
-		if err != nil {
-			return err
-		}
+// The order depends on the action:
+//   - A redelivery takes ids in the given order, and the events of a filter oldest first.
+//   - A discard begins with the newest event. Each transaction releases the events that waited for the discarded ones, so in another order
+//     relays would send events that are about to be discarded.
+//   - A correction begins with the held events, so that none is released before it is corrected. FAILED and DEAD events follow oldest
+//     first, because those that hold no ordering key are sent in the order of their batches.
+func (o *Outbox) forEachBatch(ctx context.Context, action string, s Selection, size int, change func(ids []string) error) error {
+	changeInBatches := func(ids []string) error {
 		for batch := range slices.Chunk(ids, size) {
 			if err := change(batch); err != nil {
 				return err
 			}
 		}
-		if page.After == "" {
-			return nil
+		return nil
+	}
+	if s.IDs != nil {
+		ids, err := o.sortIDs(ctx, action, s.IDs)
+		if err != nil {
+			return err
+		}
+		return changeInBatches(ids)
+	}
+	filters := []FilterParams{s.Filter}
+	if action == "correct" {
+		filters = splitPendingFirst(s.Filter)
+	}
+	for _, filter := range filters {
+		// The pages are large, because PostgreSQL may read all remaining events for each.
+		page := PageRequest{Limit: maxLimit, OldestFirst: action != "discard"}
+		for {
+			ids, next, err := o.listIDs(ctx, filter, page)
+			if err != nil {
+				return err
+			}
+			if err := changeInBatches(ids); err != nil {
+				return err
+			}
+			if next == "" {
+				break
+			}
+			page.After = next
 		}
 	}
+	return nil
+}
+
+// sortIDs returns ids in the order in which the action must change their events (see forEachBatch).
+func (o *Outbox) sortIDs(ctx context.Context, action string, ids []string) ([]string, error) {
+	args := pgx.StrictNamedArgs{"event_ids": ids}
+	switch action {
+	case "discard":
+		return query(ctx, o, o.sql.SortNewestFirst, args, pgx.RowTo[string])
+	case "correct":
+		return query(ctx, o, o.sql.SortForCorrection, args, pgx.RowTo[string])
+	}
+	return ids, nil
+}
+
+// splitPendingFirst splits a filter that allows PENDING and other statuses into one for PENDING, and one for the others.
+func splitPendingFirst(f FilterParams) []FilterParams {
+	others := f
+	others.Status = slices.DeleteFunc(f.statuses(), func(status string) bool { return status == string(event.Pending) })
+	if len(others.Status) == 0 || len(others.Status) == len(f.Status) {
+		return []FilterParams{f}
+	}
+	pending := f
+	pending.Status = []string{string(event.Pending)}
+	return []FilterParams{pending, others}
 }
 
 var errStopped = errors.New("stopped: the remaining events were not changed")

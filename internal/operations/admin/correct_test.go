@@ -94,6 +94,33 @@ func TestCorrectionReleasesHeldEventsOnlyAfterTheyAreCorrected(t *testing.T) {
 	}
 }
 
+// With --after-dead=continue, DEAD events hold no key, so they are sent in the order in which they become due.
+func TestCorrectionOfManyEventsKeepsTheirOrder(t *testing.T) {
+	t.Parallel()
+	for _, selectsBy := range []string{"ids", "filter"} {
+		b := newBench(t)
+		b.exec(`insert into events (aggregate_type, aggregate_id, event_type, payload, ordering_key, status, waits_for)
+			select 'a', '1', 'e', '{}', 'k', 'DEAD', 'operator' from generate_series(0, $1)`, batchSize)
+		held := b.held("k")
+		change := withCorrection(byFilter("correct", withStatus(event.Dead, event.Pending)), Correction{RoutingKey: new("new")})
+		s := b.preview(change).Selection
+		slices.Reverse(s.IDs)
+		if selectsBy == "filter" {
+			s.IDs = nil // as if there were too many to keep
+		}
+		r := b.applyTo(change, s, func() {
+			if !one[bool](b, "select routing_key is not null from events where id = $1", held) {
+				t.Errorf("%s: the held event is not corrected first", selectsBy)
+			}
+		})
+		overtaking := one[int](b, `select count(*) filter (where is_early)
+			from (select available_at < lag(available_at) over (order by sequence) as is_early from events where id <> $1) e`, held)
+		if r.Changed != batchSize+2 || overtaking > 0 {
+			t.Errorf("%s: %+v, and %d events are due before the previous one", selectsBy, r, overtaking)
+		}
+	}
+}
+
 // A migration grants nothing, so at first operators lack the function.
 func TestCorrectionNeedsItsGrantAndNoUpdate(t *testing.T) {
 	t.Parallel()

@@ -19,11 +19,6 @@ type Selection struct {
 	Count  int64        `json:"count"`
 }
 
-// mayHaveHeldEvents reports whether the selection allows the status of held events.
-func (s *Selection) mayHaveHeldEvents() bool {
-	return len(s.Filter.Status) == 0 || slices.Contains(s.Filter.statuses(), string(event.Pending))
-}
-
 // Preview describes the selected events before they are changed.
 type Preview struct {
 	Selection
