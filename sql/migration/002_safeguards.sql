@@ -328,7 +328,7 @@ alter table {{.schema}}.audit
   add column correction jsonb,
   add column old_values json; -- not jsonb, for the same reason as the headers of events
 comment on column {{.schema}}.audit.correction is 'the parameters of the function correct that say what to change; null for other actions';
-comment on column {{.schema}}.audit.old_values is 'an array with an object for each corrected event: its id, and the changed columns as they were before';
+comment on column {{.schema}}.audit.old_values is 'an array with an object for each corrected event: its id, and the changed values as they were before, each cut off after 1000 characters';
 
 -- Returns a JSON object with changed members, or null if no member is left. Anything else than an object counts as an empty one.
 --   new_names   the new name for each old name; a renamed member replaces one that has this name already
@@ -349,6 +349,18 @@ as $$
     ) candidates
     order by name, priority, position desc -- if the object has a name twice, the last one counts, as it does for the relay
   ) chosen
+$$;
+
+-- Returns the members of a JSON object that have the given names, for the audit, or null if there are none. A value whose JSON text has more
+-- than 1000 characters becomes a string with the first 1000. Anything else than an object is returned as such a string, too, because
+-- patch_object replaces all of it.
+create function {{.schema}}.pick_members(object json, names text[]) returns json
+language sql stable parallel safe set search_path = pg_catalog, pg_temp
+as $$
+  select case when json_typeof(object) <> 'object' then to_json(left(object::text, 1000))
+              else json_object_agg(name, case when length(value::text) > 1000 then to_json(left(value::text, 1000)) else value end order by name collate "C") end
+  from (select name, object -> name as value from unnest(names) as name group by name offset 0) members
+  where value is not null
 $$;
 
 -- Changes the messages of FAILED and DEAD events, and sends them again, with the same ids. The number of attempts starts at 0 again. It also
@@ -423,7 +435,12 @@ begin atomic
         held_at = null, claimed_at = null, wake = null, claim_id = null, claim_expires_at = null
     from corrected c
     where e.id = c.id and not c.is_held
-  ), audited as (
+  ), changed_names as materialized (
+    select array(select jsonb_object_keys(correct.headers)) as headers,
+           array(select jsonb_object_keys(correct.properties)
+                 union all
+                 select unnest(array[r.key, r.value]) from jsonb_each_text(correct.renamed_properties) r) as properties
+  ), audited as ( -- only the changed members, because headers can be large or secret, and the audit outlasts the retention
     insert into {{.schema}}.audit (action, os_user, reason, event_ids, correction, old_values)
     select 'correct', correct.os_user, correct.reason, array_agg(l.id),
            jsonb_build_object('exchange', correct.exchange, 'routing_key', correct.routing_key, 'headers', correct.headers,
@@ -433,11 +450,12 @@ begin atomic
              from (values ('id', to_json(l.id), true),
                           ('exchange', to_json(l.exchange), correct.exchange is not null),
                           ('routing_key', to_json(l.routing_key), correct.routing_key is not null),
-                          ('headers', l.headers::json, correct.headers is not null),
-                          ('properties', l.properties, correct.properties is not null or correct.renamed_properties is not null)
+                          ('headers', {{.schema}}.pick_members(l.headers::json, n.headers), correct.headers is not null),
+                          ('properties', {{.schema}}.pick_members(l.properties, n.properties),
+                           correct.properties is not null or correct.renamed_properties is not null)
                   ) v (name, value, is_changed)
              where v.is_changed))
-    from locked l having count(*) > 0
+    from locked l cross join changed_names n having count(*) > 0
   ), answers as materialized (
     select g.id, g.position, coalesce(g.id in (select l.id from locked l), false) as is_done from given g
   )
@@ -458,4 +476,4 @@ revoke execute on function {{.schema}}.correct from public;
 execute (
   select string_agg(format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole), '; ')
   from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
-  where nspname = {{.schema_literal}} and existing.proname = 'notify_relays' and added.proname in ('patch_object', 'correct'));
+  where nspname = {{.schema_literal}} and existing.proname = 'notify_relays' and added.proname in ('patch_object', 'pick_members', 'correct'));

@@ -65,8 +65,19 @@ func TestCorrectionKeepsTheRestAndAuditsTheOldValues(t *testing.T) {
 	}
 	got := one[string](b, `select concat_ws('|', action, reason, correction->>'routing_key', old->'exchange', old->>'routing_key', old->'headers', old->'properties')
 		from audit, json_array_elements(old_values) old where old->>'id' = $1`, whole.String())
-	if want := "correct|why|new|old|" + headers + "|" + properties; got != want {
+	if want := `correct|why|new|old|{"CC":"a"}|{"correlationId":"a","correlation_id":"b","typo":1}`; strings.ReplaceAll(got, " ", "") != want {
 		t.Errorf("the audit has %s, want %s", got, want)
+	}
+}
+
+func TestAuditCutsOffLongOldValues(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	id := b.event("DEAD", "headers", "json_build_object('big', repeat('x', 200000))", "properties", "to_json(repeat('x', 200000))")
+	b.apply(withCorrection(byIDs("correct", id), Correction{RemovedHeaders: []string{"big"}, RemovedProperties: []string{"a"}}))
+	got := one[[]int](b, "select array[length(old_values->0->'headers'->>'big'), length(old_values->0->>'properties')] from audit")
+	if !slices.Equal(got, []int{1000, 1000}) {
+		t.Errorf("the old values have %v characters", got)
 	}
 }
 
