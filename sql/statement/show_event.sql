@@ -13,7 +13,8 @@ select {{template "summary_columns.sql" .}},
        case when body.type = 'bytea' and body.size <= @max_payload_size::int8 then e.payload_bytes end as payload_bytes,
        case when e.due_at < '9999-12-31' then e.due_at end as due_at,
        e.claimed_at, e.first_published_at as first_published, e.wake, e.held_at,
-       (select jsonb_build_object('id', id, 'status', status, 'event_type', event_type, 'last_error', left(last_error, 1000))
+       (select jsonb_build_object('id', id, 'status', status, 'event_type', event_type, 'last_error', left(last_error, 1000),
+                                 'redeliver_to_queue', redeliver_to_queue)
         from only {{.schema}}.events
         where e.waits_for = 'key' and holds_key and ordering_key = e.ordering_key and sequence < e.sequence order by sequence limit 1) as earlier,
        case when e.holds_key and e.waits_for <> 'key' then {{template "count_waiting.sql" .}} else 0 end as waiting_events

@@ -162,9 +162,9 @@ func (e *Event) NeedsCorrection() bool {
 	return e.Status == event.Dead && SuggestCorrection(e.ID, e.LastError) != ""
 }
 
-// suggestForDead returns what an operator can do about a DEAD event. redeliver is the command that would send it again. pronoun
-// is the word for the event in the texts.
-func suggestForDead(id uuid.UUID, lastError *string, redeliver, pronoun string) []setup.Remedy {
+// suggestForDead returns what an operator can do about a DEAD event. queue is the only queue that gets the event, or empty. pronoun is the
+// word for the event in the texts.
+func suggestForDead(id uuid.UUID, lastError *string, queue, pronoun string) []setup.Remedy {
 	giveUp := suggest("or give "+pronoun+" up", "discard", id)
 	if command := SuggestCorrection(id, lastError); command != "" {
 		return append([]setup.Remedy{{Text: "correct " + pronoun + " in its place", Command: command}}, giveUp...)
@@ -173,14 +173,14 @@ func suggestForDead(id uuid.UUID, lastError *string, redeliver, pronoun string) 
 	if lastError != nil && strings.HasPrefix(*lastError, "its payload") {
 		firstStep = "raise the setting that the error names, then"
 	}
-	return slices.Concat(suggest(firstStep, redeliver, id), suggestRerouting(id, lastError, pronoun), giveUp)
+	return slices.Concat(suggest(firstStep, redeliverTo(queue), id), suggestRerouting(id, lastError, queue, pronoun), giveUp)
 }
 
 // reroutingFlag returns the flag of the command correct that helps if an error comes from a wrong exchange or routing key. It returns "" for
-// other errors.
-func reroutingFlag(lastError *string) string {
+// other errors, and for an event that was redelivered to only one queue, because it goes there whatever its exchange and routing key are.
+func reroutingFlag(lastError *string, queue string) string {
 	switch {
-	case lastError == nil:
+	case lastError == nil, queue != "":
 		return ""
 	case strings.HasPrefix(*lastError, "no queue is bound"), strings.HasPrefix(*lastError, "there is no queue"):
 		return "--routing-key KEY"
@@ -190,9 +190,17 @@ func reroutingFlag(lastError *string) string {
 	return ""
 }
 
-// suggestRerouting returns the remedy for an event that may have failed because of a wrong exchange or routing key, and nil for others.
-func suggestRerouting(id uuid.UUID, lastError *string, pronoun string) []setup.Remedy {
-	flag := reroutingFlag(lastError)
+// isQueueMissing reports whether an event was redelivered to only one queue, and has failed because that queue does not exist.
+func isQueueMissing(lastError *string, queue string) bool {
+	return queue != "" && lastError != nil && strings.HasPrefix(*lastError, "there is no queue")
+}
+
+// suggestRerouting returns the remedy for an event that may have failed because of a wrong exchange, routing key or queue, and nil for others.
+func suggestRerouting(id uuid.UUID, lastError *string, queue, pronoun string) []setup.Remedy {
+	if isQueueMissing(lastError, queue) {
+		return suggest("or name the right queue, if "+pronoun+" was redelivered to a wrong one", "redeliver --queue=QUEUE", id)
+	}
+	flag := reroutingFlag(lastError, queue)
 	if flag == "" {
 		return nil
 	}
@@ -207,7 +215,7 @@ func suggestRerouting(id uuid.UUID, lastError *string, pronoun string) []setup.R
 func suggestGroupCorrection(example *Event, errorText string) string {
 	r, ok := findRepair(example.LastError)
 	if !ok {
-		r = repair{errorText, reroutingFlag(example.LastError)}
+		r = repair{errorText, reroutingFlag(example.LastError, example.onlyQueue())}
 	}
 	if r.flags == "" || example.Status == event.Pending {
 		return ""

@@ -186,3 +186,23 @@ func TestSuggestedCorrectionContainsNoTextOfAProducer(t *testing.T) {
 		}
 	}
 }
+
+func TestNoReroutingIsSuggestedAfterARedeliveryToOneQueue(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	dead := b.event("DEAD", "ordering_key", "'k'", "redeliver_to_queue", "'biling'", "last_error", `'there is no queue "biling" (312 NO_ROUTE)'`,
+		"timeline", `'[{"n": 1, "outcome": "returned"}]'`)
+	for _, id := range []uuid.UUID{dead, b.held("k")} {
+		advice := whatNext(b.show(id))
+		if strings.Contains(advice, "correct") || !strings.Contains(advice, "--queue=biling") || !strings.Contains(advice, "--queue=QUEUE") {
+			t.Error(advice)
+		}
+	}
+	groups, err := b.Failures(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if g := groups[0]; g.CorrectCommand != "" || strings.Contains(g.Remedy, "correct") || !strings.Contains(g.Remedy, "--queue") {
+		t.Errorf("%s %s", g.Remedy, g.CorrectCommand)
+	}
+}

@@ -158,7 +158,10 @@ func remedy(outcome string, example *Event) string {
 	if example.Status == event.Dead {
 		text = firstStep + " Then redeliver the events."
 	}
-	if reroutingFlag(example.LastError) != "" {
+	if isQueueMissing(example.LastError, example.onlyQueue()) {
+		text += " They were redelivered only to that queue, so add --queue again, with the right name if it was wrong."
+	}
+	if reroutingFlag(example.LastError, example.onlyQueue()) != "" {
 		text += " If their exchange or routing key is wrong, use the command correct instead."
 	}
 	return text

@@ -117,6 +117,14 @@ func (e *Event) DescribeStatus() string {
 	return string(e.Status)
 }
 
+// onlyQueue returns the only queue that gets the event, or "" if an operator has chosen none.
+func (e *Event) onlyQueue() string {
+	if e.Queue == nil {
+		return ""
+	}
+	return *e.Queue
+}
+
 // IsHeld reports whether the event waits for an earlier one with the same ordering key.
 func (e *Event) IsHeld() bool { return e.WaitsFor == "key" }
 

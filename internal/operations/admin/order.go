@@ -15,6 +15,7 @@ type EarlierEvent struct {
 	Status    event.Status `json:"status"`
 	Type      string       `json:"event_type"`
 	LastError *string      `json:"last_error"`
+	Queue     string       `json:"redeliver_to_queue,omitempty"` // the only queue that gets the event, if an operator has chosen one
 }
 
 // describeWait returns a sentence that says for which earlier event this held event waits, and what an operator can do.
@@ -26,12 +27,13 @@ func (d *Detail) describeWait() (string, []setup.Remedy) {
 	text := fmt.Sprintf("PENDING: waits for event %s, which has the same ordering key and is %s", earlier.ID, earlier.Status)
 	switch {
 	case earlier.Status == event.Dead:
-		return text, suggestForDead(earlier.ID, earlier.LastError, "redeliver", "that one")
+		return text, suggestForDead(earlier.ID, earlier.LastError, earlier.Queue, "that one")
 	case len(d.Pauses) > 0:
 		return d.describePauses(text + "; ")
 	case earlier.Status == event.Failed:
 		return text + "; that one will be tried again by itself",
-			append(suggest("to try it at once", "redeliver", earlier.ID), suggestRerouting(earlier.ID, earlier.LastError, "that one")...)
+			append(suggest("to try it at once", redeliverTo(earlier.Queue), earlier.ID),
+				suggestRerouting(earlier.ID, earlier.LastError, earlier.Queue, "that one")...)
 	}
 	return text, nil
 }

@@ -187,10 +187,8 @@ func suggest(text, action string, id uuid.UUID) []setup.Remedy {
 // nextStep returns a sentence that says what will happen to the event, and what an operator can do.
 func (d *Detail) nextStep() (string, []setup.Remedy) {
 	wait := cmp.Or(d.AvailableAt, &d.Now).Sub(d.Now)
-	redeliver := "redeliver"
-	if d.Queue != nil {
-		redeliver = redeliverTo(*d.Queue)
-	}
+	queue := d.onlyQueue()
+	redeliver := redeliverTo(queue)
 	switch isPending := d.Status == event.Pending; {
 	case len(d.Pauses) > 0 && d.Earlier == nil:
 		return d.describePauses(string(d.Status) + ": is not sent, because ")
@@ -216,13 +214,13 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 		return d.describePublished()
 	case d.Status == event.Failed && wait > 0:
 		return "FAILED: will be tried again by itself in " + FormatDuration(wait),
-			append(suggest("to try at once", redeliver, d.ID), suggestRerouting(d.ID, d.LastError, "it")...)
+			append(suggest("to try at once", redeliver, d.ID), suggestRerouting(d.ID, d.LastError, queue, "it")...)
 	case d.Status == event.Failed:
-		return "FAILED: will be tried again as soon as a relay can", suggestRerouting(d.ID, d.LastError, "it")
+		return "FAILED: will be tried again as soon as a relay can", suggestRerouting(d.ID, d.LastError, queue, "it")
 	case d.Status == event.Dead && d.Outcome != nil && *d.Outcome == event.Unsendable.String():
-		return "DEAD: it can't be sent as it is, and another attempt would not help", suggestForDead(d.ID, d.LastError, redeliver, "it")
+		return "DEAD: it can't be sent as it is, and another attempt would not help", suggestForDead(d.ID, d.LastError, queue, "it")
 	case d.Status == event.Dead:
-		return "DEAD: will not be tried again", suggestForDead(d.ID, d.LastError, redeliver, "it")
+		return "DEAD: will not be tried again", suggestForDead(d.ID, d.LastError, queue, "it")
 	case d.Status == event.Discarded:
 		return "DISCARDED: will not be sent, and will be deleted after the retention", nil
 	}
