@@ -123,14 +123,26 @@ var (
 	wordStart = regexp.MustCompile(`([a-z])([A-Z])`)
 )
 
+// toSnakeCase converts a name such as correlationId or Correlation-Id to correlation_id.
+func toSnakeCase(name string) string {
+	return strings.ReplaceAll(strings.ToLower(wordStart.ReplaceAllString(name, "${1}_$2")), "-", "_")
+}
+
+// belongsInColumn reports whether an error names a property that has a column of its own. A correction could only remove it, and so the
+// message would lose its value.
+func belongsInColumn(lastError string) bool {
+	match := propertyError.FindStringSubmatch(lastError)
+	return match != nil && slices.Contains([]string{"content_type", "headers", "mandatory"}, toSnakeCase(match[1]))
+}
+
 // findRepair returns the correction for an event with the given last error. ok is false if the error does not ask for one.
 func findRepair(lastError *string) (_ repair, ok bool) {
-	if lastError == nil {
+	if lastError == nil || belongsInColumn(*lastError) {
 		return repair{}, false
 	}
 	if match := propertyError.FindStringSubmatch(*lastError); match != nil {
 		name := match[1]
-		meant := strings.ReplaceAll(strings.ToLower(wordStart.ReplaceAllString(name, "${1}_$2")), "-", "_") // as in correlationId
+		meant := toSnakeCase(name)
 		if meant != name && new(event.Properties).Set(meant, "") == nil {
 			return repair{match[0], "--rename-property " + name + "=" + meant}, true
 		}
@@ -172,6 +184,8 @@ func suggestForDead(id uuid.UUID, lastError *string, queue, pronoun string) []se
 	firstStep := "fix the cause, then"
 	if lastError != nil && strings.HasPrefix(*lastError, "its payload") {
 		firstStep = "raise the setting that the error names, then"
+	} else if lastError != nil && belongsInColumn(*lastError) {
+		firstStep = "as the owner of the schema, move the property to its column with an UPDATE, then"
 	}
 	return slices.Concat(suggest(firstStep, redeliverTo(queue), id), suggestRerouting(id, lastError, queue, pronoun), giveUp)
 }

@@ -206,3 +206,14 @@ func TestNoReroutingIsSuggestedAfterARedeliveryToOneQueue(t *testing.T) {
 		t.Errorf("%s %s", g.Remedy, g.CorrectCommand)
 	}
 }
+
+func TestNoRemovalIsSuggestedForAPropertyThatHasAColumn(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"content_type", "contentType", "headers", "mandatory"} {
+		e := &Event{Status: event.Dead, LastError: new("its " + new(event.Properties).Set(name, "a").Error())}
+		first := suggestForDead(e.ID, e.LastError, "", "it")[0]
+		if e.NeedsCorrection() || suggestGroupCorrection(e, *e.LastError) != "" || !strings.Contains(first.Text, "UPDATE") {
+			t.Errorf("%s: %+v", name, first)
+		}
+	}
+}
