@@ -156,8 +156,8 @@ func printPreviews(w io.Writer, outboxes []*outbox, outputs []*changeOutput) (to
 	return total
 }
 
-func isTerminal(r io.Reader) bool {
-	f, ok := r.(*os.File)
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 

@@ -98,7 +98,7 @@ func (c *EnqueueCommand) Run(ctx context.Context, env *Env) error {
 		}
 		c.Payload = &payload
 	}
-	id, err := withOne(ctx, &c.OutboxFlags, c.enqueue)
+	id, err := withOne(ctx, env, &c.OutboxFlags, c.enqueue)
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,7 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
+	printDatabaseOnTerminal(env, outboxes)
 	if c.Held {
 		return c.listHeld(ctx, env, outboxes)
 	}

@@ -90,7 +90,9 @@ func (f *OutboxFlags) findOutboxesToChange(ctx context.Context) ([]*outbox, erro
 var errNeedsOneOutbox = &UsageError{"this works on only one outbox: choose one with --outbox NAME (outbox-relay status lists them)"}
 
 // withOne calls work for the chosen outbox, for a command that can't work on many.
-func withOne[T any](ctx context.Context, f *OutboxFlags, work func(context.Context, *pgx.Conn, *outbox) (T, error)) (result T, err error) {
+func withOne[T any](
+	ctx context.Context, env *Env, f *OutboxFlags, work func(context.Context, *pgx.Conn, *outbox) (T, error),
+) (result T, err error) {
 	if f.IsMany {
 		return result, errNeedsOneOutbox
 	}
@@ -98,6 +100,7 @@ func withOne[T any](ctx context.Context, f *OutboxFlags, work func(context.Conte
 	if err != nil {
 		return result, err
 	}
+	printDatabaseOnTerminal(env, outboxes)
 	result = forEach(ctx, outboxes, work)[0]
 	return result, outboxes[0].err
 }

@@ -37,6 +37,13 @@ func printDatabase(w io.Writer, outboxes []*outbox) {
 	}
 }
 
+// printDatabaseOnTerminal calls printDatabase with standard error, if that is a terminal. It is for commands whose output scripts may read.
+func printDatabaseOnTerminal(env *Env, outboxes []*outbox) {
+	if isTerminal(env.Stderr) {
+		printDatabase(env.Stderr, outboxes)
+	}
+}
+
 // label returns "NAME: " if the outbox is one of many, and otherwise nothing.
 func (o *outbox) label() string {
 	if !o.isOneOfMany {

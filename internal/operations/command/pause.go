@@ -39,6 +39,7 @@ func (c *PauseFlags) run(ctx context.Context, env *Env, action string) error {
 	if err != nil {
 		return err
 	}
+	printDatabaseOnTerminal(env, outboxes)
 	p := progress{w: c.text(env), total: len(outboxes)}
 	results := forEachOpen(ctx, outboxes, func(a *admin.Outbox, o *outbox) (*admin.PauseResult, error) {
 		result, err := a.ChangePause(ctx, change)

@@ -45,6 +45,7 @@ func (c *PruneCommand) Run(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
+	printDatabaseOnTerminal(env, outboxes)
 	p := progress{w: c.text(env), total: len(outboxes)}
 	results := forEach(ctx, outboxes, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*pruneResult, error) {
 		a, err := o.open(ctx, conn)

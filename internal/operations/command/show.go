@@ -42,7 +42,7 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 	if c.isJSON() {
 		maxPayloadSize = maxPrintedPayload
 	}
-	d, err := withOne(ctx, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*admin.Detail, error) {
+	d, err := withOne(ctx, env, &c.OutboxFlags, func(ctx context.Context, conn *pgx.Conn, o *outbox) (*admin.Detail, error) {
 		a, err := o.open(ctx, conn)
 		if err != nil {
 			return nil, err
