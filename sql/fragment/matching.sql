@@ -13,8 +13,9 @@ union all
    and {{template "filter.sql"}}
  order by {{template "order_by.sql" "e.sequence"}} limit @max_events)
 {{- else}}
-{{- /* An event is finished when its mark is written. That is never before published_at, but after an outage it can be much later. So only
-       @published_since limits the search. The sequence number gives the order of each ordering key, which ids and times may not. */}}
+{{- /* The index has finished_at, the time when the mark was written. That is never before published_at, so the search can begin at
+       @published_since. But it can't end at @published_until, because after an outage the mark can be written much later.
+       The sequence number gives the order of each ordering key, which ids and times may not. */}}
 (select * from only {{.schema}}.events e
  where @by_sequence and not @unpublished_only::boolean and e.finished_at >= coalesce(@published_since::timestamptz, '-infinity')
    and {{template "filter.sql"}}

@@ -371,7 +371,9 @@ $$;
 -- A parameter that is null changes nothing. Returns one row for each event: whether it was corrected, and if not, why.
 --
 -- The order is safe, because sequence and holds_key stay as they are: an event that has held its key goes on holding it until it is
--- published. And no relay records an outcome of the old message for the new one:
+-- published.
+--
+-- If a relay has sent the event before the correction, the outcome of that attempt can't change the corrected row:
 --   - The function leaves an event alone that is claimed, or that a claim or a mark has locked.
 --   - A claim that has found the old row, but not locked it yet, skips the event, and reads it again.
 --   - If somebody has made an event FAILED or DEAD by hand while it was in flight, the function ends its claim, as redeliver does.

@@ -107,7 +107,7 @@ func (d *Detail) describePublished() (string, []setup.Remedy) {
 			waiting = cmp.Or(waiting, fmt.Sprintf("consumer %q had given it up, and has not handled the redelivery yet", c.Consumer))
 		case c.State == stateGivenUp:
 			givenUpBy = append(givenUpBy, fmt.Sprintf("%q", c.Consumer))
-			remedies = append(remedies, suggest(fmt.Sprintf("correct consumer %q, then", c.Consumer), redeliverTo(c.Queue), d.ID)...)
+			remedies = append(remedies, suggest(fmt.Sprintf("fix consumer %q, then", c.Consumer), redeliverTo(c.Queue), d.ID)...)
 		}
 	}
 	sendAgain := suggest("to send it again", "redeliver", d.ID)

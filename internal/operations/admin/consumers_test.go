@@ -42,7 +42,7 @@ func TestShowFollowsAnEventToItsConsumers(t *testing.T) {
 		{
 			"select count_failure('billing', $id, 'no total'); select give_up('billing', $id, 'no total', 'invoices')",
 			"billing: given up after 2 attempts; stock: handled",
-			`but given up by consumer "billing" [correct consumer "billing", then: outbox-relay redeliver `,
+			`but given up by consumer "billing" [fix consumer "billing", then: outbox-relay redeliver `,
 		},
 		{
 			"select redeliver(array[$id], 'why', queue => 'parcels'); " + publish,

@@ -179,7 +179,7 @@ func (e *Event) NeedsCorrection() bool {
 func suggestForDead(id uuid.UUID, lastError *string, queue, pronoun string) []setup.Remedy {
 	giveUp := suggest("or give "+pronoun+" up", "discard", id)
 	if command := SuggestCorrection(id, lastError); command != "" {
-		return append([]setup.Remedy{{Text: "correct " + pronoun + " in its place", Command: command}}, giveUp...)
+		return append([]setup.Remedy{{Text: "correct " + pronoun + " (it keeps its position)", Command: command}}, giveUp...)
 	}
 	firstStep := "fix the cause, then"
 	if lastError != nil && strings.HasPrefix(*lastError, "its payload") {
@@ -219,7 +219,7 @@ func suggestRerouting(id uuid.UUID, lastError *string, queue, pronoun string) []
 		return nil
 	}
 	return []setup.Remedy{{
-		Text:    "or correct " + pronoun + " in its place, if its exchange or routing key is wrong",
+		Text:    "or correct " + pronoun + " (it keeps its position), if its exchange or routing key is wrong",
 		Command: fmt.Sprintf("outbox-relay correct %s %s --reason WHY", id, flag),
 	}}
 }

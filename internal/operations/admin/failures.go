@@ -128,8 +128,8 @@ func merge(groups []FailureGroup) FailureGroup {
 // remedy returns a text that says what an operator can do about events that have failed like example, with the given last outcome.
 func remedy(outcome string, example *Event) string {
 	if example.NeedsCorrection() {
-		return "These events can't be sent as they are. Correct them in their place, so that they go before the later ones of their " +
-			"ordering keys. Correct their producer, too."
+		return "These events can't be sent as they are. Correct them: they keep their position, before the later ones of their " +
+			"ordering keys. Fix their producer, too."
 	}
 	const afterOutage = " The relay sends the events by itself as soon as it can."
 	var firstStep string
@@ -152,7 +152,7 @@ func remedy(outcome string, example *Event) string {
 	case "taken_over":
 		firstStep = "One relay after another died or hung while it was sending these events, so look for the cause in their logs."
 	default:
-		firstStep = "Correct the cause that the error names."
+		firstStep = "Fix the cause that the error names."
 	}
 	text := firstStep + " The relay then sends the events with their next attempt, or at once if you redeliver them."
 	if example.Status == event.Dead {

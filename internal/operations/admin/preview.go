@@ -84,8 +84,9 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 		p.Warnings = append(p.Warnings, warnings...)
 	}
 	if c.Action == "correct" && p.Following > 0 {
-		p.Warnings = append(p.Warnings, "the events that follow are not corrected. If they have the same fault, select them, too: "+
-			"--status DEAD --status FAILED --status PENDING, with --event-type or --ordering-key instead of an id or --error")
+		p.Warnings = append(p.Warnings, "the events that follow are not corrected. If they have the same fault, run the command with "+
+			"--status DEAD --status FAILED --status PENDING. Choose the events by --event-type or --ordering-key then, because an id or "+
+			"--error does not match those that follow")
 	}
 	for _, g := range p.Groups {
 		unchanged := g.Count - g.RedeliverablePending

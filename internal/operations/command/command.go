@@ -26,7 +26,7 @@ type CLI struct {
 	Show    ShowCommand    `cmd:"" help:"Show everything about one event: its data, its failed attempts, and what will happen next."`
 
 	Redeliver RedeliverCommand `cmd:"" help:"Send events again, with the same ids; or send those at once that wait for their destination."`
-	Correct   CorrectCommand   `cmd:"" help:"Change the exchange, routing key, headers or properties of FAILED, DEAD or held events, and send them in their place."`
+	Correct   CorrectCommand   `cmd:"" help:"Change the exchange, routing key, headers or properties of FAILED, DEAD or held events, which keep their position."`
 	Discard   DiscardCommand   `cmd:"" help:"Give up events, so that they are never sent."`
 	Pause     PauseCommand     `cmd:"" help:"Stop sending the events of one type, or all events, until resume."`
 	Resume    ResumeCommand    `cmd:"" help:"End a pause."`

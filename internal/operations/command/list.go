@@ -82,7 +82,7 @@ func (c *ListCommand) listHeld(ctx context.Context, env *Env, outboxes []*outbox
 				truncate(orEmpty(k.LastError), maxErrorLength))
 			hint = fmt.Sprintf("\nFAILED events are tried again by themselves. To see why an event failed: %s %s\n", o.suggest("show"), k.EventID)
 			if command := admin.SuggestCorrection(k.EventID, k.LastError); k.Status == event.Dead && command != "" {
-				deadHint = fmt.Sprintf("DEAD events are not. To correct one in its place: %s\n", setup.AddOutboxFlag(command, o.name, o.schema))
+				deadHint = fmt.Sprintf("DEAD events are not. To correct one, which keeps its position: %s\n", setup.AddOutboxFlag(command, o.name, o.schema))
 			} else if k.Status == event.Dead {
 				deadHint = fmt.Sprintf("DEAD events are not. Fix the cause, then: %s %s --reason WHY (or give it up: %s %[2]s --reason WHY)\n",
 					o.suggest("redeliver"), k.EventID, o.suggest("discard"))
