@@ -136,13 +136,13 @@ func countedOwner(t *testing.T, table *table) (*owner, *bufferCounter) {
 // dispatcher would remember.
 func runEachStatement(o *owner, table *table) {
 	o.tb.Helper()
+	o.mustClaim(nil)
 	table.insert(1, "ordering_key", "'busy'")
 	n := one[int64](table, "select last_value from outbox.events_sequence_seq")
 	o.request.KeyStarts = map[string]int64{"busy": n}
 	o.request.TryShort = true
 	claim := o.mustClaim(nil, n)
 	o.request.TryShort = false
-	o.mustClaim(nil)
 	for _, step := range []struct {
 		mark   Mark
 		search Search
