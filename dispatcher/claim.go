@@ -3,6 +3,7 @@ package dispatcher
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -84,7 +85,7 @@ func (t *term) claim(ctx context.Context) (claimed bool, err error) {
 	return true, nil
 }
 
-// expectsOnlyNew reports whether the next claim will probably find a few new events, and nothing else that it has to report. A wrong guess
+// expectsOnlyNew reports whether the next claim will probably find nothing but a few new events. A wrong guess
 // costs only time, because the claim checks everything itself.
 func (t *term) expectsOnlyNew(lookAhead time.Duration) bool {
 	for _, dueAt := range t.dueAt {
@@ -92,7 +93,12 @@ func (t *term) expectsOnlyNew(lookAhead time.Duration) bool {
 			return false
 		}
 	}
-	return t.wakeUp.reason == ReasonNotify && len(t.gates.pauses) == 0
+	switch t.wakeUp.reason {
+	case ReasonStart, ReasonReconnect, ReasonBacklog: // many events may have piled up
+		return false
+	default:
+		return len(t.gates.pauses) == 0
+	}
 }
 
 // searches contains a function for each kind of waiting events. Each returns a search for at most limit of them, or nil if none is due.
@@ -155,7 +161,8 @@ func (t *term) checkReplaced(events []scanner.Claimed) error {
 // handleClaim takes the events of a claim, and notes where to search next.
 func (t *term) handleClaim(r *scanner.Request, claim *scanner.Claim) {
 	t.setPauses(claim.Pauses)
-	t.dueAt = map[scanner.WaitsFor]time.Time{}
+	// The claim tells nothing of the events that are due later than it has looked.
+	maps.DeleteFunc(t.dueAt, func(_ scanner.WaitsFor, dueAt time.Time) bool { return !dueAt.After(t.now.Add(r.LookAhead)) })
 	for lane, dueIn := range claim.DueIn {
 		t.dueAt[lane] = t.now.Add(dueIn)
 	}

@@ -143,9 +143,10 @@ func (g *guessingTable) Claim(ctx context.Context, f *scanner.Frontier, r *scann
 	r.TryShort = g.dice.IntN(4) > 0
 	claim, err := g.Table.Claim(ctx, f, r)
 	switch {
+	case len(claim.Events) == 0:
 	case claim.IsShort:
 		g.run.shortClaims.Add(1)
-	case len(claim.Events) > 0:
+	default:
 		g.run.generalClaims.Add(1)
 	}
 	return claim, err

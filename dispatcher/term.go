@@ -64,6 +64,7 @@ func (d *Dispatcher) newTerm(id scanner.Term, reason Reason) *term {
 		lastSent:   make(chan struct{}),
 		outcomes:   make(chan *batch),
 		claimSize:  min(firstClaimSize, d.opts.BatchSize),
+		dueAt:      map[scanner.WaitsFor]time.Time{},
 		keys:       newKeys(),
 		gates:      gates{byID: map[gateID]*gate{}},
 		skipped:    skipped{events: map[uuid.UUID]*skippedEvent{}, atOnce: waitingClaimSize},

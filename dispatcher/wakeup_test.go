@@ -61,6 +61,9 @@ func TestShortClaimIsTriedOnlyIfItIsLikelyToDo(t *testing.T) {
 			return r.session.shortTries.Swap(0)
 		}
 		s.insertWaiting(1, "later", scanner.ForSchedule, time.Hour)
+		s.notifyAsWriter()
+		time.Sleep(time.Second)
+		r.session.shortTries.Store(0)
 		if n := tries(); n != 10 {
 			t.Errorf("%d tries for 10 events", n)
 		}

@@ -34,7 +34,7 @@ type Request struct {
 	MaxBytes  int64 // limits the total of Event.Size, but the first event is claimed even if it is larger
 	ListOnly  bool  // skip all events instead of claiming them, without reading their contents
 
-	// TryShort says that probably a few ordinary new events wait, and nothing else. If so, the claim is quicker; if not, it is slower. The
+	// TryShort says that probably nothing waits but a few ordinary new events. If so, the claim is quicker; if not, it is slower. The
 	// result is the same. It is ignored with Search or ListOnly.
 	TryShort bool
 
@@ -137,9 +137,9 @@ func (s *Scanner) claimGeneral(ctx context.Context, f *Frontier, r *Request) (Cl
 	var seen summaryRow
 	var unclaimed []Candidate
 	err := s.queryClaim(ctx, statement, args, func(rows pgx.Rows) (err error) {
-		if err = seen.read(rows, columns{"unclaimed": &unclaimed}); err == nil {
-			claim.Events, err = s.readEvents(rows, columns{})
-		}
+		summary := seen.columns()
+		summary["unclaimed"] = &unclaimed
+		claim.Events, err = s.readClaim(rows, summary)
 		return err
 	})
 	if err == nil {

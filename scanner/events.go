@@ -2,12 +2,12 @@ package scanner
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outbox-relay/outbox-relay/event"
@@ -25,9 +25,20 @@ func (c columns) targets(rows pgx.Rows) []any {
 	return targets
 }
 
-// readEvents reads one claimed event from each remaining row, and returns them in the order of their sequence numbers. It also reads the
-// columns in more. Columns that the statement does not return leave their fields zero.
-func (s *Scanner) readEvents(rows pgx.Rows, more columns) (events []Claimed, err error) {
+// readNextRow reads the next row into c. It returns pgx.ErrNoRows if there is none.
+func (c columns) readNextRow(rows pgx.Rows) error {
+	if !rows.Next() {
+		return cmp.Or(rows.Err(), pgx.ErrNoRows)
+	}
+	return rows.Scan(c.targets(rows)...)
+}
+
+// readClaim reads the result of a claim: the columns in summary from the first row, and an event from each row that has an id. It returns
+// the events in the order of their sequence numbers, or pgx.ErrNoRows. Columns that the statement does not have leave their fields zero.
+func (s *Scanner) readClaim(rows pgx.Rows, summary columns) (events []Claimed, err error) {
+	if err := summary.readNextRow(rows); err != nil {
+		return nil, err
+	}
 	var e Claimed
 	var createdAt pgtype.Timestamptz // not a time.Time, because the column may contain infinity
 	var age, dueIn float64
@@ -36,17 +47,20 @@ func (s *Scanner) readEvents(rows pgx.Rows, more columns) (events []Claimed, err
 	var contentType pgtype.Text
 	var payload, payloadBytes []byte
 	var bulk pgtype.Bool
-	maps.Copy(more, columns{
+	targets := columns{
 		"id": (*[16]byte)(&e.ID), "sequence": &e.Sequence, "created_at": &createdAt, "age": &age, "due_in": &dueIn, "bytes": &size,
 		"attempts": &e.Attempt, "redeliveries": &e.Redeliveries, "takeovers": &e.Takeovers, "waits_for": (*string)(&e.WaitedFor), "bulk": &bulk,
 		"ordering_key": &e.OrderingKey, "holds_key": &e.HoldsKey, "was_held": &e.Held, "earlier": &earlier, "is_scheduled": &e.IsScheduled,
 		"aggregate_type": &e.AggregateType, "aggregate_id": &e.AggregateID, "event_type": &e.Type, "routing_key": &e.RoutingKey,
 		"exchange": &e.Exchange, "redeliver_to_queue": &e.Queue, "content_type": &contentType, "headers": &e.Headers, "payload": &payload,
 		"payload_bytes": &payloadBytes, "properties": &e.Properties, "mandatory": &e.Mandatory,
-	})
-	targets := more.targets(rows)
+	}.targets(rows)
+	idColumn := slices.IndexFunc(rows.FieldDescriptions(), func(f pgconn.FieldDescription) bool { return f.Name == "id" })
 	blank := event.Event{Outbox: s.opts.Name, Source: s.source, ClaimedAt: time.Now()}
-	for rows.Next() {
+	for hasRow := true; hasRow; hasRow = rows.Next() {
+		if rows.RawValues()[idColumn] == nil {
+			continue
+		}
 		e.Event = blank
 		if err := rows.Scan(targets...); err != nil {
 			return nil, err

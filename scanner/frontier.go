@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgtype/zeronull"
 )
@@ -72,24 +71,12 @@ type summaryRow struct {
 	highestClaimed int64
 }
 
-// read reads the first row of a claim or a scan into seen and more.
-func (seen *summaryRow) read(rows pgx.Rows, more columns) error {
-	if !rows.Next() {
-		return cmp.Or(rows.Err(), pgx.ErrNoRows)
-	}
-	maps.Copy(more, seen.frontierColumns())
-	maps.Copy(more, columns{
-		"is_owner": &seen.isOwner, "pauses": &seen.pauses, "first_new": (*zeronull.Int8)(&seen.firstNew),
-		"head_lanes": &seen.headLanes, "head_times": &seen.headTimes, "head_sequences": &seen.headSequences,
-	})
-	return rows.Scan(more.targets(rows)...)
-}
-
-// frontierColumns returns the fields for the columns of frontier_columns.sql.
-func (seen *summaryRow) frontierColumns() columns {
+// columns returns the fields of seen by the names of their columns.
+func (seen *summaryRow) columns() columns {
 	return columns{
-		"now": &seen.now, "snapshot": &seen.snapshot, "above_xmax": &seen.aboveXmax,
-		"last_sequence": &seen.lastSequence, "sequence_file": &seen.sequenceFile,
+		"is_owner": &seen.isOwner, "now": &seen.now, "pauses": &seen.pauses, "first_new": (*zeronull.Int8)(&seen.firstNew),
+		"head_lanes": &seen.headLanes, "head_times": &seen.headTimes, "head_sequences": &seen.headSequences,
+		"snapshot": &seen.snapshot, "above_xmax": &seen.aboveXmax, "last_sequence": &seen.lastSequence, "sequence_file": &seen.sequenceFile,
 	}
 }
 

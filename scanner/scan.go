@@ -33,7 +33,9 @@ func (s *Scanner) Scan(ctx context.Context, v *CommonArgs) (*ScanResult, error) 
 	s.scanTimeout = min(max(scanTimeoutFactor*lastDuration, s.minScanTimeout), maxScanTimeout)
 	var found ScanResult
 	err := s.querySlowly(ctx, s.statements.Scan, new(Frontier).args(v), func(rows pgx.Rows) error {
-		return found.seen.read(rows, columns{"parked": &found.Parked})
+		row := found.seen.columns()
+		row["parked"] = &found.Parked
+		return row.readNextRow(rows)
 	})
 	if err == nil && !found.seen.isOwner {
 		err = ErrTermOver

@@ -2,6 +2,7 @@ package scanner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,7 +16,7 @@ import (
 const maxShortClaim = 32
 
 // claimShort tries to claim the new events with short_claim.sql, which is quicker than claim.sql. If ok is true, the result is
-// the one that claim.sql would have had. If not, something is unusual or there is no new event, and nothing was claimed.
+// the one that claim.sql would have had. If not, something is unusual, and nothing was claimed.
 func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (claim Claim, ok bool, err error) {
 	lanes, ok := f.commonLanePosition()
 	if !ok {
@@ -30,15 +31,15 @@ func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (clai
 	seen := summaryRow{isOwner: true} // the statement returns rows only while the term goes on
 	var found int
 	err = s.queryClaim(ctx, s.statements.ShortClaim, args, func(rows pgx.Rows) (err error) {
-		inEachRow := seen.frontierColumns()
-		inEachRow["found"] = &found
-		claim.Events, err = s.readEvents(rows, inEachRow)
+		summary := seen.columns()
+		summary["found"] = &found
+		claim.Events, err = s.readClaim(rows, summary)
 		return err
 	})
 	switch {
-	case IsRefusal(err):
+	case IsRefusal(err) || errors.Is(err, pgx.ErrNoRows):
 		return Claim{}, false, nil
-	case err != nil || len(claim.Events) == 0:
+	case err != nil:
 		return Claim{}, false, err
 	case len(claim.Events) < found: // a trigger has kept an event unchanged, and the others must not overtake it
 		return Claim{}, false, s.undoClaim(ctx, r.Term, &claim)
@@ -46,7 +47,9 @@ func (s *Scanner) claimShort(ctx context.Context, f *Frontier, r *Request) (clai
 	if err := f.check(&seen); err != nil {
 		return Claim{}, false, err
 	}
-	seen.highestClaimed = claim.Events[len(claim.Events)-1].Sequence
+	if found > 0 {
+		seen.highestClaimed = claim.Events[found-1].Sequence
+	}
 	f.advance(&seen)
 	claim.LastSequence = seen.lastSequence
 	claim.IsShort = true

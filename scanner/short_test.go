@@ -30,6 +30,7 @@ func TestShortClaimHasTheResultOfTheGeneralOne(t *testing.T) {
 		isShort bool
 	}{
 		"ordinary": {isShort: true},
+		"no event": {isShort: true, change: "delete from outbox.events"},
 		"all columns": {isShort: true, change: `update outbox.events set headers = '{"a": 1}', properties = '{"priority": 1}', bulk = null,
 			routing_key = 'r', exchange = 'x', content_type = 'c', mandatory = false, payload = null, payload_bytes = 'bytes'` + second},
 		"compressed":            {isShort: true, change: "update outbox.events set payload = to_json(repeat('x', 10000))" + second},
@@ -37,7 +38,6 @@ func TestShortClaimHasTheResultOfTheGeneralOne(t *testing.T) {
 		"open writer":           {isShort: true, change: enqueue, isOpen: true},
 		"scheduled for later":   {isShort: true, change: fmt.Sprintf(later, "2 hours")},
 
-		"no event":             {change: "delete from outbox.events"},
 		"too many":             {change: fmt.Sprint(enqueue, " from generate_series(1, ", maxShortClaim, ")")},
 		"large":                {change: "update outbox.events set payload = to_json(repeat('x', 100000))" + second},
 		"locked":               {change: "select from outbox.events" + second + " for update", isOpen: true},
@@ -49,6 +49,7 @@ func TestShortClaimHasTheResultOfTheGeneralOne(t *testing.T) {
 		"type is paused":       {change: "select outbox.pause('other', 'test')"},
 		"scheduled soon":       {change: fmt.Sprintf(later, "30 minutes")},
 		"bulk":                 {change: "select outbox.enqueue('test', 1, 'e', '{}', bulk => true)"},
+		"no event, no owner":   {change: "delete from outbox.events; delete from outbox.owner"},
 		"term is over":         {change: "delete from outbox.owner"},
 	} {
 		t.Run(name, func(t *testing.T) {

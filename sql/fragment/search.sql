@@ -5,7 +5,7 @@
          ids     the events with @ids */ -}}
 {{if ne .search "ids"}}
 (select {{template "candidate_columns.sql"}} from only {{.schema}}.events
- where {{template "is_new.sql"}}
+ where waits_for = 'relay' and sequence >= (select least(@next_new::bigint, sequence) from ended) and {{template "is_claimable.sql"}}
  order by sequence limit @max_events::int + 1)
 {{end}}
 {{if eq .search "lane"}} union all

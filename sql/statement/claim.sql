@@ -21,7 +21,7 @@
 --   @continue_after_dead   whether a DEAD event lets the later ones of its ordering key pass
 --   @busy_keys, @key_starts   for a few ordering keys: a sequence number below which none of their events waits
 --
--- It returns the row of "summary", and then a row for each claimed event. The summary can't be a statement of its own, because the frontier
+-- It returns the row of "summary", in which the id is null, and then a row for each claimed event. The summary can't be a statement of its own, because the frontier
 -- needs the snapshot in which the events were searched.
 with ended as materialized (
   -- 1. How far behind the frontier can there be events?
