@@ -14,8 +14,9 @@ const (
 	fewOutboxes = 16
 	// spareSlots is the number of slots that are no outbox's home. They serve the statements that can't use a home, even if all homes are busy.
 	spareSlots = 2
-	// maxHomeWait is how long one statement may keep others waiting for their home. Planning a claim elsewhere takes a good part of that.
-	maxHomeWait = 20 * time.Millisecond
+	// slowAfter is the time after which a statement is slow, so that others no longer wait for its connection. If it were shorter, ordinary
+	// statements would be slow on a busy machine. It is below lockTimeout, so that a statement that waits for a lock is slow.
+	slowAfter = 40 * time.Millisecond
 )
 
 // pool decides which connection a statement gets. Any goroutine may call its methods.
@@ -41,11 +42,13 @@ type slot struct {
 	takenAt time.Time     // zero while the slot is free; pool.mu guards it
 }
 
+// isSlow reports whether a slow statement has the slot. The caller holds pool.mu.
+func (s *slot) isSlow() bool { return !s.takenAt.IsZero() && time.Since(s.takenAt) >= slowAfter }
+
 // waiter is a statement that waits for a slot.
 type waiter struct {
-	home       *slot // nil if it has none
-	isHomeSlow bool  // whether it has waited long enough for its home, and takes any slot; pool.mu guards it
-	got        chan *slot
+	home *slot // nil if it has none
+	got  chan *slot
 }
 
 // newPool returns a pool of config.MaxConns connections, without opening any.
@@ -81,24 +84,21 @@ func (p *pool) home(schema string) *slot {
 // take waits for a slot, which the caller has to release. It prefers home, which may be nil. It fails only if ctx is done.
 func (p *pool) take(ctx context.Context, home *slot) (*slot, error) {
 	w := &waiter{home: home, got: make(chan *slot, 1)}
-	var homeIsSlow <-chan time.Time
 	p.mu.Lock()
 	p.waiters = append(p.waiters, w)
-	p.assignFreeSlots()
-	if home != nil && len(w.got) == 0 {
-		homeIsSlow = time.After(maxHomeWait - time.Since(home.takenAt))
-	}
-	p.mu.Unlock()
-
 	for {
+		p.assignFreeSlots()
+		var homeMayBeSlow <-chan time.Time
+		if home != nil && len(w.got) == 0 {
+			homeMayBeSlow = time.After(slowAfter - time.Since(home.takenAt)%slowAfter)
+		}
+		p.mu.Unlock()
+
 		select {
 		case s := <-w.got:
 			return s, nil
-		case <-homeIsSlow:
+		case <-homeMayBeSlow:
 			p.mu.Lock()
-			w.isHomeSlow = true
-			p.assignFreeSlots()
-			p.mu.Unlock()
 		case <-ctx.Done():
 			p.leave(w)
 			return nil, ctx.Err()
@@ -121,7 +121,7 @@ func (p *pool) release(s *slot) {
 	// If a statement has timed out, pgx may still be opening or closing the connection. That can take seconds if the server is silent. The
 	// slot stays taken meanwhile, so that the next statement gets another one.
 	if stat := s.conn.Stat(); stat.TotalConns() > stat.IdleConns() {
-		time.AfterFunc(maxHomeWait, func() { p.release(s) })
+		time.AfterFunc(slowAfter, func() { p.release(s) })
 		return
 	}
 	p.mu.Lock()
@@ -154,7 +154,7 @@ func (p *pool) nextWaiter(s *slot) int {
 	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil }); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.isHomeSlow })
+	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home.isSlow() })
 }
 
 // reset replaces all connections. Those in use are closed when their statements have ended.

@@ -128,13 +128,33 @@ func TestOnlyTheStartOfASlowStatementDelaysItsNeighbors(t *testing.T) {
 		addOutboxes(p)
 		home := p.home("outbox")
 		occupy(t, p, home)
-		for _, want := range []time.Duration{maxHomeWait, 0} {
+		for _, want := range []time.Duration{slowAfter, 0} {
 			began := time.Now()
 			occupy(t, p, home)
 			if waited := time.Since(began); waited != want {
 				t.Errorf("waited for %s, want %s", waited, want)
 			}
 		}
+	})
+}
+
+// On a busy machine, planning the statement elsewhere would only add to the load.
+func TestStatementWaitsForItsHomeBehindQuickOnes(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, p *pool) {
+		home := p.slots[spareSlots]
+		var statements sync.WaitGroup
+		for range 10 {
+			statements.Go(func() {
+				s, err := p.take(t.Context(), home)
+				if err != nil || s != home {
+					t.Errorf("a statement has not got its home: %v", err)
+					return
+				}
+				time.Sleep(slowAfter / 2)
+				p.release(s)
+			})
+		}
+		statements.Wait()
 	})
 }
 
