@@ -14,10 +14,10 @@ import (
 // idle measures the statements and the CPU time of a relay that has no events to publish. It counts the statements in PostgreSQL's log,
 // which contains the application_name of each session, so that only the relay's statements count.
 func idle(ctx context.Context, b *bench) error {
-	if err := b.measureIdle(ctx, "idle", 12+6+4); err != nil { // the scans, the checks of the schema's version, and the listener's pings
+	if err := b.measureIdle(ctx, "idle", 12+12+6+4); err != nil { // scans, heartbeats, checks of the schema's version, and the listener's pings
 		return err
 	}
-	return b.measureIdle(ctx, "idle with --wake=none --scan-interval=30s", 2+6, "--wake=none", "--scan-interval=30s")
+	return b.measureIdle(ctx, "idle with --wake=none --scan-interval=30s", 2+2+6, "--wake=none", "--scan-interval=30s")
 }
 
 // measureIdle measures a relay with the given flags. maxStatements is the goal for a minute.
