@@ -66,7 +66,7 @@ func TestSettingsChangeWhileTheRelayRuns(t *testing.T) {
 	o.exec("alter table " + o.events + " disable trigger events_notify")
 	o.insert(l, "unrung", 1)
 	o.reconcile(l, c) // found by the scan
-	statusSays("Keep 200ms: events have waited for the scan, because notifications were lost")
+	statusSays("First mend the notifications")
 	o.eventually("the relay logs at debug level", func() bool {
 		return strings.Contains(relay.log.String(), `"level":"DEBUG","msg":"claimed","component":"relay"`)
 	})
@@ -82,7 +82,7 @@ func TestStatusTellsHowEachRelayFindsItsEvents(t *testing.T) {
 	relay := o.relay().ready()
 	o.eventually("it has reported", func() bool {
 		_, said := o.run("status", "--schema="+o.schema)
-		return regexp.MustCompile(`(?s)published none.*\n5s \(now\) +5s +35\n.*\nKeep 5s`).MatchString(said)
+		return regexp.MustCompile(`(?s)published none.*\n5s \(now\) +5s +34\n.*\nKeep 5s`).MatchString(said)
 	})
 	relay.stop()
 }
