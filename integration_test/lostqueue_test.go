@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -35,7 +36,7 @@ func TestRunBookBringsALostQueueBack(t *testing.T) {
 			from generate_series($1::int, $2::int) n`, inserted+1, inserted+events)
 		inserted += events
 	}
-	consumeUntil := func(queue string, effects int) {
+	consumeUntil := func(queue string, lastNumber int) {
 		options := inbox.DefaultOptions()
 		options.Name = "billing"
 		options.Queue = queue
@@ -57,7 +58,9 @@ func TestRunBookBringsALostQueueBack(t *testing.T) {
 			stop()
 			must(t, running.Wait())
 		}()
-		o.eventually("the effects from "+queue, func() bool { return o.count("select count(*) from effects") >= effects })
+		o.eventually("the effects from "+queue, func() bool {
+			return o.count("select count(*) from effects where number <= "+strconv.Itoa(lastNumber)) >= lastNumber
+		})
 	}
 
 	createBilling()
