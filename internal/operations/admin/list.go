@@ -139,6 +139,11 @@ func (e *Event) CanBeRedelivered() bool {
 	return slices.Contains(changeableStatuses["redeliver"], string(e.Status)) || e.WaitsForDestination() || isNeverDue
 }
 
+// isDue reports whether the event's available_at had passed when it was read, by the database's clock.
+func (e *Event) isDue() bool {
+	return e.AvailableAt != nil && e.AvailableAt.Sub(e.CreatedAt).Seconds() <= e.Age
+}
+
 // DescribeWaitsFor returns what the event waits for, such as "an operator".
 func (e *Event) DescribeWaitsFor() string {
 	switch {
@@ -150,6 +155,8 @@ func (e *Event) DescribeWaitsFor() string {
 		return "capacity that live events leave"
 	case e.WaitsFor == "resume":
 		return "the end of a pause"
+	case (e.WaitsFor == "time" || e.WaitsFor == "schedule") && e.isDue():
+		return "a relay, because it is due"
 	case e.WaitsFor == "time", e.WaitsFor == "schedule":
 		return "its time (available_at)"
 	case e.WaitsForDestination():

@@ -206,7 +206,7 @@ func (d *Detail) nextStep() (string, []setup.Remedy) {
 	case isPending && d.WaitsFor == "capacity":
 		return "PENDING: gives way to live events, and will be sent after the bulk and redelivered events before it", nil
 	case isPending:
-		return "PENDING: will be sent as soon as a relay can", nil
+		return "PENDING: will be sent as soon as a relay can; if that takes long, the owner's log says why", nil
 	case d.Status == event.Publishing:
 		return "PUBLISHING: the relay that owns the outbox is sending it; if that relay has died or hangs, the next owner sends it",
 			[]setup.Remedy{{Text: "to see the owner", Command: "outbox-relay status"}}
