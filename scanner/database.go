@@ -108,9 +108,9 @@ func (d *Database) homeOf(schema string) *slot {
 
 // useHome is like Use, but prefers the connection of home, which may be nil. isAway tells use that it has got another one instead.
 func (d *Database) useHome(ctx context.Context, home *slot, use func(conn *pgx.Conn, isAway bool) error) error {
-	slot, conn, err := d.acquire(ctx, home)
-	if home != nil && isTooManyConnections(err) { // the spare slots are probably connected
-		slot, conn, err = d.acquire(ctx, nil)
+	slot, conn, err := d.acquire(ctx, wish{home: home})
+	if isTooManyConnections(err) && d.pool.hasConnection() {
+		slot, conn, err = d.acquire(ctx, wish{isConnected: true})
 	}
 	if err != nil {
 		return err
@@ -126,8 +126,8 @@ func (d *Database) useHome(ctx context.Context, home *slot, use func(conn *pgx.C
 }
 
 // acquire takes a slot and its connection, and connects if necessary. Unless it returns an error, the caller has to release both.
-func (d *Database) acquire(ctx context.Context, home *slot) (*slot, *pgxpool.Conn, error) {
-	slot, err := d.pool.take(ctx, home)
+func (d *Database) acquire(ctx context.Context, w wish) (*slot, *pgxpool.Conn, error) {
+	slot, err := d.pool.take(ctx, w)
 	if err != nil {
 		return nil, nil, err
 	}

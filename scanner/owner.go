@@ -76,7 +76,7 @@ func (s *Scanner) IsConnected(ctx context.Context, instance string) (bool, error
 // Heartbeat writes a heartbeat that expires after validFor, which may be negative. It returns ErrTermOver, and writes nothing, if the term is
 // over.
 func (s *Scanner) Heartbeat(ctx context.Context, term Term, validFor time.Duration) error {
-	written, err := exec(ctx, s.queryOnce, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor})
+	written, err := exec(ctx, s.queryUrgently, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor})
 	if err == nil && written == 0 {
 		err = ErrTermOver
 	}

@@ -26,8 +26,8 @@ const (
 // connection on which its statements are prepared.
 //
 // A statement waits for its home, but not behind a slow one. Then it takes any free connection, and is planned there for this one time.
-// A connection that becomes free goes first to the statements whose home it is. Otherwise, under full load, most statements would run away
-// from home, and planning them would add to the load.
+// A connection that becomes free serves the statements whose home it is before those of other homes. Otherwise, under full load, most
+// statements would run away from home, and planning them would add to the load. Statements without a home come before both.
 type pool struct {
 	slots []*slot // the spare ones come first
 
@@ -45,10 +45,18 @@ type slot struct {
 // isSlow reports whether a slow statement has the slot. The caller holds pool.mu.
 func (s *slot) isSlow() bool { return !s.takenAt.IsZero() && time.Since(s.takenAt) >= slowAfter }
 
+func (s *slot) isConnected() bool { return s.conn.Stat().TotalConns() > 0 }
+
+// wish says which slot a statement wants. With the zero value any will do.
+type wish struct {
+	home        *slot // the one that it prefers
+	isConnected bool  // whether it needs one that is connected, because the server allows no further connection
+}
+
 // waiter is a statement that waits for a slot.
 type waiter struct {
-	home *slot // nil if it has none
-	got  chan *slot
+	wish
+	got chan *slot
 }
 
 // newPool returns a pool of config.MaxConns connections, without opening any.
@@ -81,16 +89,16 @@ func (p *pool) home(schema string) *slot {
 	return p.homes[schema]
 }
 
-// take waits for a slot, which the caller has to release. It prefers home, which may be nil. It fails only if ctx is done.
-func (p *pool) take(ctx context.Context, home *slot) (*slot, error) {
-	w := &waiter{home: home, got: make(chan *slot, 1)}
+// take waits for a slot, which the caller has to release. It fails only if ctx is done.
+func (p *pool) take(ctx context.Context, wanted wish) (*slot, error) {
+	w := &waiter{wish: wanted, got: make(chan *slot, 1)}
 	p.mu.Lock()
 	p.waiters = append(p.waiters, w)
 	for {
 		p.assignFreeSlots()
 		var homeMayBeSlow <-chan time.Time
-		if home != nil && len(w.got) == 0 {
-			homeMayBeSlow = time.After(slowAfter - time.Since(home.takenAt)%slowAfter)
+		if w.home != nil && len(w.got) == 0 {
+			homeMayBeSlow = time.After(slowAfter - time.Since(w.home.takenAt)%slowAfter)
 		}
 		p.mu.Unlock()
 
@@ -147,15 +155,18 @@ func (p *pool) assignFreeSlots() {
 
 // nextWaiter returns the index of the waiter that gets the free slot s, or -1. The caller holds p.mu.
 func (p *pool) nextWaiter(s *slot) int {
+	// A statement without a home may be a heartbeat, or the listener's check, for which all outboxes wait.
+	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil && (!w.isConnected || s.isConnected()) }); i >= 0 {
+		return i
+	}
 	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == s }); i >= 0 {
 		return i
 	}
-	// A statement without a home has no other chance. And it may be the listener's check, for which all outboxes wait.
-	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil }); i >= 0 {
-		return i
-	}
-	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home.isSlow() })
+	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home != nil && w.home.isSlow() })
 }
+
+// hasConnection reports whether any slot is connected.
+func (p *pool) hasConnection() bool { return slices.ContainsFunc(p.slots, (*slot).isConnected) }
 
 // reset replaces all connections. Those in use are closed when their statements have ended.
 func (p *pool) reset() {

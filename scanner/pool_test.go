@@ -24,7 +24,7 @@ func addOutboxes(p *pool) {
 
 // occupy keeps the connection of home in use until the test ends, like a slow statement.
 func occupy(t *testing.T, p *pool, home *slot) {
-	s, err := p.take(t.Context(), home)
+	s, err := p.take(t.Context(), wish{home: home})
 	check(t, err)
 	t.Cleanup(func() { p.release(s) })
 }
@@ -77,11 +77,14 @@ func TestOutboxWhoseHomeCannotConnectUsesAnotherConnection(t *testing.T) {
 	defer db.Close()
 	s := New(db, defaults())
 
-	onlyPID, _ := backendOf(t, s)
 	addOutboxes(db.pool)
-	if pid, _ := backendOf(t, s); pid != onlyPID {
+	onlyPID, _ := backendOf(t, s) // at its home
+	other := defaults()
+	other.Schema = "other"
+	if pid, _ := backendOf(t, New(db, other)); pid != onlyPID {
 		t.Errorf("session %d, want %d", pid, onlyPID)
 	}
+	check(t, db.Use(t.Context(), func(conn *pgx.Conn) error { return conn.Ping(t.Context()) }))
 }
 
 // pgx goes on connecting after the statement has given up. The next statement must not wait for that.
@@ -145,7 +148,7 @@ func TestStatementWaitsForItsHomeBehindQuickOnes(t *testing.T) {
 		var statements sync.WaitGroup
 		for range 10 {
 			statements.Go(func() {
-				s, err := p.take(t.Context(), home)
+				s, err := p.take(t.Context(), wish{home: home})
 				if err != nil || s != home {
 					t.Errorf("a statement has not got its home: %v", err)
 					return
@@ -163,7 +166,7 @@ func TestWhoGetsAConnectionThatBecomesFree(t *testing.T) {
 		for range MinConns - 1 {
 			occupy(t, p, nil)
 		}
-		last, err := p.take(t.Context(), nil)
+		last, err := p.take(t.Context(), wish{})
 		check(t, err)
 
 		var served []string
@@ -172,7 +175,7 @@ func TestWhoGetsAConnectionThatBecomesFree(t *testing.T) {
 			statements.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
-				if s, err := p.take(ctx, home); err == nil {
+				if s, err := p.take(ctx, wish{home: home}); err == nil {
 					served = append(served, name)
 					p.release(s)
 				}
@@ -186,7 +189,7 @@ func TestWhoGetsAConnectionThatBecomesFree(t *testing.T) {
 		arrive("at home", last, time.Hour)
 		p.release(last)
 		statements.Wait()
-		if want := []string{"at home", "without a home", "first guest", "second guest"}; !slices.Equal(served, want) {
+		if want := []string{"without a home", "at home", "first guest", "second guest"}; !slices.Equal(served, want) {
 			t.Errorf("served %q, want %q", served, want)
 		}
 	})

@@ -50,19 +50,29 @@ func retryWhileLocked(ctx context.Context, query func() error) error {
 
 // queryOnce executes a statement. It returns an error if the statement has to wait for a lock.
 func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	_, err := s.queryTimed(ctx, text, args, read)
+	_, err := s.queryTimed(ctx, s.home(), text, args, read)
 	return err
 }
 
-// queryTimed is like queryOnce, and also returns how long the statement has used its connection.
-func (s *Scanner) queryTimed(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) (took time.Duration, err error) {
+// queryUrgently is like queryOnce, but takes the first connection that becomes free. It is for small statements, because each connection may
+// keep their plan.
+func (s *Scanner) queryUrgently(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+	_, err := s.queryTimed(ctx, nil, text, args, read)
+	return err
+}
+
+// home returns the home of this outbox (see [pool]), or nil.
+func (s *Scanner) home() *slot { return s.db.homeOf(s.opts.Schema) }
+
+// queryTimed is like queryOnce, and also returns how long the statement has used its connection. It prefers that of home, which may be nil.
+func (s *Scanner) queryTimed(ctx context.Context, home *slot, text string, args namedArgs, read func(pgx.Rows) error) (took time.Duration, err error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	text, values, err := s.bind(ctx, text, args)
 	if err != nil {
 		return 0, err
 	}
-	err = s.db.useHome(ctx, s.db.homeOf(s.opts.Schema), func(conn *pgx.Conn, isAway bool) error {
+	err = s.db.useHome(ctx, home, func(conn *pgx.Conn, isAway bool) error {
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
 		if s.db.behindPooler.Load() {

@@ -80,7 +80,7 @@ func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, 
 		defer s.db.slowConns.Release(1)
 		ctx, cancel := context.WithTimeout(ctx, s.scanTimeout)
 		defer cancel()
-		took, err := s.queryTimed(ctx, text, args, read)
+		took, err := s.queryTimed(ctx, s.home(), text, args, read)
 		if !isLockTimeout(err) {
 			s.scanDuration.Add(int64(took))
 		}

@@ -91,7 +91,7 @@ func (s *Scanner) CheckSchema(ctx context.Context) error {
 // useTable is like Use, for statements that would wait if the given table or view is locked. The sessions of a pooler have no lock timeout,
 // so there it first tests the lock, by having a statement parsed.
 func (s *Scanner) useTable(ctx context.Context, table string, use func(*pgx.Conn) error) error {
-	return s.db.useHome(ctx, s.db.homeOf(s.opts.Schema), func(conn *pgx.Conn, _ bool) error {
+	return s.db.useHome(ctx, s.home(), func(conn *pgx.Conn, _ bool) error {
 		if s.db.behindPooler.Load() {
 			if _, err := describe(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, table}.Sanitize()); isLockTimeout(err) || conn.IsClosed() {
 				return err
