@@ -27,7 +27,7 @@ type fakeTable struct {
 	rows      []*fakeRow    // the index is the sequence number minus 1
 	byID      map[uuid.UUID]*fakeRow
 
-	// What scans find, only for the log. It has no effect on the rows.
+	// The results of CountDead and CountHeld. Tests of the log set them, independently of the rows.
 	dead   *scanner.DeadEvents
 	held   *scanner.HeldKeys
 	pauses []string

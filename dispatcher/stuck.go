@@ -25,7 +25,7 @@ type lastingProblem struct {
 	isLogged  bool // whether the log has told of the problem, and not yet of its end
 }
 
-// end records that the problem does not exist, and reports whether to log that.
+// end records that the problem is over. It reports whether the problem was logged, so that the caller has to log its end, too.
 func (p *lastingProblem) end() (wasLogged bool) {
 	wasLogged = p.isLogged
 	p.isLogged = false

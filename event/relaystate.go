@@ -27,7 +27,7 @@ type RelayState struct {
 type Problems struct {
 	Database string `json:"database,omitempty"` // why its statements fail
 	Broker   string `json:"broker,omitempty"`   // why it has no connection to RabbitMQ, or why RabbitMQ blocks it
-	Exchange string `json:"exchange,omitempty"` // why RabbitMQ would refuse events for the setting --exchange
+	Exchange string `json:"exchange,omitempty"` // why RabbitMQ would refuse events for the configured exchange
 	Listener string `json:"listener,omitempty"` // why it gets no notifications
 	Reload   string `json:"reload,omitempty"`   // why it does not use the settings that it last read from its config file
 	Page     string `json:"page,omitempty"`     // why its operations page and its API can't change events

@@ -155,7 +155,8 @@ func (p *pool) assignFreeSlots() {
 
 // nextWaiter returns the index of the waiter that gets the free slot s, or -1. The caller holds p.mu.
 func (p *pool) nextWaiter(s *slot) int {
-	// A statement without a home may be a heartbeat, or the listener's check, for which all outboxes wait.
+	// Statements without a home connection come first. They include heartbeats, which must not be late, and the listener's check for
+	// commits, which wakes all outboxes.
 	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil && (!w.isConnected || s.isConnected()) }); i >= 0 {
 		return i
 	}

@@ -133,7 +133,7 @@ func writeInTurns(ctx context.Context, all []*contestant, t traffic, readCPU fun
 			runTurn(indexes)
 		}
 		if now()-lastRead > cpuInterval {
-			time.Sleep(10 * time.Millisecond) // so that the reading does not delay the last event
+			time.Sleep(10 * time.Millisecond) // so that reading the CPU times does not delay the last event
 			err = readCPU()
 			lastRead = now()
 		}

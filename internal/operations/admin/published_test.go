@@ -57,7 +57,8 @@ func TestFilterByTimeOfPublishingReadsNoEarlierEvents(t *testing.T) {
 	}
 }
 
-// Too many events for a list of ids. Those that are published during the redelivery, also by it, must not be selected.
+// The filter matches too many events to keep their ids, so the redelivery reads them in pages. It must not select events that are
+// published after the preview, including those that it has just redelivered.
 func TestLargeSelectionByTimeOfPublishingEndsAtThePreview(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
