@@ -128,19 +128,3 @@ func TestTriggerNeitherFailsNorBlocksACommit(t *testing.T) {
 	exec(t, writer, "drop sequence outbox.commits")
 	exec(t, writer, insert)
 }
-
-func TestOutboxOfAnEarlierBuildIsLeftAlone(t *testing.T) {
-	t.Parallel()
-	conn := migrated(t)
-	exec(t, conn, "alter table outbox.events add lease_expiries integer")
-	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err == nil || !strings.Contains(err.Error(), "create a new outbox") {
-		t.Error(err)
-	}
-	var printed strings.Builder
-	if err := sql.PrintMigrations(&printed, "outbox"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := conn.Exec(t.Context(), printed.String()); err == nil || !strings.Contains(err.Error(), "earlier build") {
-		t.Error(err)
-	}
-}

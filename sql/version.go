@@ -37,7 +37,6 @@ func (e *SchemaError) Error() string {
 type schemaContents struct {
 	UntrustedOwner  *string // quoted; nil if the owner is trusted
 	VersionKind     *string // pg_class.relkind of schema_version; nil if that does not exist
-	IsOlderForm     bool    // whether the table has a column that only builds before the first release have created
 	NameInFunctions *string // the schema that the function enqueue names; nil if it was dropped or rewritten
 	Version         int32   // 0 if there is no outbox
 	OldestRelay     int32   // the version that a build must know to use the schema
@@ -58,9 +57,6 @@ func inspectSchema(ctx context.Context, db Database, schema string) (schemaConte
 		return c, refuse(schema, untrustedOwner, *c.UntrustedOwner)
 	case c.VersionKind != nil && *c.VersionKind != "v":
 		return c, refuse(schema, "belongs to another program, because its schema_version is not a view: choose another --schema")
-	case c.VersionKind != nil && c.IsOlderForm:
-		return c, refuse(schema, "was created by an earlier build, before the first release, and can't be upgraded. "+
-			"Keep it and its relay running, and create a new outbox in another schema (docs/setup.md, \"Moving an outbox to another schema\")")
 	}
 	return c, nil
 }

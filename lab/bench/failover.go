@@ -36,10 +36,6 @@ var failures = []failure{{"killed", syscall.SIGKILL}, {"frozen", syscall.SIGSTOP
 const (
 	ownerInFlight = `select count(*) > 0 from outbox.events join outbox.owner using (term)
 		where status = 'PUBLISHING' and claimed_at > $2 and instance like '%/' || $1::int`
-	// sharerInFlight is for older builds, whose relays share the work of an outbox.
-	sharerInFlight = `select count(*) > 0 from outbox.events where claimed_at > $2 and claimed_by in (
-		select objid::int from pg_locks join pg_stat_activity using (pid)
-		where locktype = 'advisory' and objsubid = 2 and application_name like '%/' || $1::int)`
 	riverInFlight = `select count(*) > 0 from river_job where attempted_at > $2 and state = 'running' and $1::int::text = any (attempted_by)`
 )
 
@@ -142,8 +138,7 @@ func (sb *sandbox) awaitUnsent(ctx context.Context, victim *relayProcess, proxy 
 	ctx, cancel := context.WithTimeout(ctx, failoverLength)
 	defer cancel()
 	var inFlight string
-	err := sb.db.QueryRow(ctx, `select case when to_regclass('river_job') is not null then $1
-		when to_regclass('outbox.owner') is not null then $2 else $3 end`, riverInFlight, ownerInFlight, sharerInFlight).Scan(&inFlight)
+	err := sb.db.QueryRow(ctx, "select case when to_regclass('river_job') is not null then $1 else $2 end", riverInFlight, ownerInFlight).Scan(&inFlight)
 	err = errors.Join(err, kit.Sleep(ctx, 3*time.Second))
 	proxy.Stall()
 	for stalledAt, found := time.Now(), false; err == nil && !found; {

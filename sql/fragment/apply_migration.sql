@@ -26,9 +26,6 @@ elsif not has_schema then
   create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
 elsif has_view then
   previous_version := (select version from {{.schema}}.schema_version);
-  if exists (select from pg_attribute where attrelid = to_regclass({{.table_literal}}) and attname = 'lease_expiries') then
-    raise 'schema % was created by an earlier build, and can''t be upgraded: `outbox-relay migrate` says how to move', {{.schema_literal}};
-  end if;
 end if;
 
 if previous_version < {{.version}} - 1 then

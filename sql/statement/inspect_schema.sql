@@ -3,7 +3,5 @@
 -- Returns one row (sql.schemaContents).
 select {{template "untrusted_owner.sql" "@schema::text"}} as untrusted_owner,
        (select relkind::text from pg_class where relnamespace = n.oid and relname = 'schema_version') as version_kind,
-       exists (select from pg_class c join pg_attribute on attrelid = c.oid
-               where relnamespace = n.oid and relname = 'events' and attname = 'lease_expiries') as is_older_form,
        {{template "name_in_functions.sql" "@schema::text"}} as name_in_functions
 from (select) one left join pg_namespace n on n.nspname = @schema::text
