@@ -147,6 +147,32 @@ func TestEventThatIsGivenUpHasAllItsAttemptsAgain(t *testing.T) {
 	}
 }
 
+func TestRetriesBackOffUntilTheEventIsGivenUp(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	const event = "'billing', '0191e9a0-0000-7000-8000-000000000001'"
+	for _, longest := range []float64{1, 2, 4, 8, 16, 32, 64, 128, 256} {
+		if crashes := one[int](t, conn, "select outbox.begin_attempt("+event+", gen_random_uuid())"); crashes != 0 {
+			t.Errorf("%d failed attempts are taken for crashes", crashes)
+		}
+		if delay := one[float64](t, conn, "select outbox.retry_or_give_up("+event+", 'why')"); delay < longest/2 || delay > longest {
+			t.Errorf("the delay is %g s, want %g to %g", delay, longest/2, longest)
+		}
+	}
+	if delay := one[*float64](t, conn, "select outbox.retry_or_give_up("+event+", 'last', 'invoices')"); delay != nil {
+		t.Errorf("the tenth failure has a delay of %g s", *delay)
+	}
+	const state = "select concat_ws(' ', attempts, is_given_up, last_error, queue) from outbox.inbox_failures"
+	if got, want := one[string](t, conn, state), "10 t last invoices"; got != want {
+		t.Errorf("after the tenth failure: %q, want %q", got, want)
+	}
+
+	exec(t, conn, "update outbox.inbox_failures set attempts = 5000, is_given_up = false")
+	if delay := one[float64](t, conn, "select outbox.retry_or_give_up("+event+", 'why', max_attempts => 10000)"); delay < 150 || delay > 300 {
+		t.Errorf("after many failures the delay is %g s, want 150 to 300", delay)
+	}
+}
+
 // A migration grants nothing, so give_up must not need a privilege that consumers of version 1 lack.
 func TestConsumerOfTheFirstVersionMayGiveUpAndPrune(t *testing.T) {
 	t.Parallel()

@@ -20,9 +20,9 @@ comment on table {{.schema}}.inbox_failures is 'events that a consumer is failin
 comment on column {{.schema}}.inbox_failures.failed_at is 'when the last attempt failed, or when the event was given up';
 comment on column {{.schema}}.inbox_failures.queue is 'the queue that the event came from, if it is given up and the consumer has named one';
 
--- Records that the consumer has given the event up, so that operators can find it, and send it again. Call it after RabbitMQ has confirmed
--- the dead letter, and before you acknowledge the message. It may be called twice, and without count_failure before it. queue is the queue
--- that the message came from.
+-- Records that the consumer has given the event up, so that operators can find it, and send it again. Call it before you reject the
+-- message. If you publish the dead letter yourself, call it after RabbitMQ's confirm, and before you acknowledge the message. It may be called
+-- twice, and without count_failure before it. queue is the queue that the message came from.
 --
 -- If the event arrives again, it has all its attempts again: the counts of failed attempts and of crashes begin anew.
 create function {{.schema}}.give_up(consumer text, event_id uuid, error text, queue text default null) returns void
@@ -49,6 +49,26 @@ as $$
                   failed_at = now(), last_error = excluded.last_error, is_given_up = false, queue = null
   returning attempts
 $$;
+
+-- Counts a failed attempt, and returns the seconds to wait before the next one. Call it in a new transaction, after the failed one was rolled
+-- back. The delay is 1 s after the first failure, and doubles up to 5 minutes. Each delay is shortened at random by up to a half.
+--
+-- After max_attempts failures it calls give_up, and returns null. Then reject the message, so that it goes to the queue's dead-letter
+-- exchange. Set max_attempts to 1 if a retry can't help. queue is the queue that the message came from.
+create function {{.schema}}.retry_or_give_up(consumer text, event_id uuid, error text, queue text default null, max_attempts integer default 10)
+returns double precision
+language plpgsql volatile set search_path = pg_catalog, pg_temp
+as $$
+declare
+  failures integer := {{.schema}}.count_failure(consumer, event_id, error);
+begin
+  if failures >= max_attempts then
+    perform {{.schema}}.give_up(consumer, event_id, error, queue);
+    return null;
+  end if;
+  perform {{.schema}}.end_attempt(consumer, event_id); -- so that begin_attempt does not take this attempt for a crash
+  return least(2 ^ least(failures - 1, 9), 300) * (1 - random() / 2);
+end $$;
 
 -- Returns the smallest prefetch that leaves room for one message beside the failing events. Returns null if the consumer has to keep its
 -- usual prefetch, because all attempts of the last hour have ended, or because it receives events with ordering keys.
@@ -101,7 +121,7 @@ execute (
   select string_agg(format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole), '; ')
   from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
   where nspname = {{.schema_literal}} and existing.proname = 'notify_relays'
-    and added.proname in ('give_up', 'require_own_name', 'require_valid'));
+    and added.proname in ('give_up', 'retry_or_give_up', 'require_own_name', 'require_valid'));
 
 -- Wakes the relays at the commit of a transaction that has inserted events (docs/design.md, "The wake-up"). Transactions that notify commit
 -- one at a time, so only the one that gets the notifier's lock does. The others are found by the check that follows its notification.

@@ -23,9 +23,10 @@ var commandRoles = []struct{ role, typicalPrivilege, commands string }{
 // featurePrivileges contains the privileges that only one feature needs, by the role and the privilege, and says what can't be done without
 // each. A role lacks them after an upgrade, until the grants are run again. Its other commands work meanwhile.
 var featurePrivileges = map[string]string{
-	"outbox_operator: select on table inbox_failures": "see which events consumers have given up",
-	"outbox_operator: execute on function correct":    "correct events",
-	"outbox_consumer: execute on function give_up":    "record which events it gives up",
+	"outbox_operator: select on table inbox_failures":       "see which events consumers have given up",
+	"outbox_operator: execute on function correct":          "correct events",
+	"outbox_consumer: execute on function give_up":          "record which events it gives up",
+	"outbox_consumer: execute on function retry_or_give_up": "retry events with the consumers in TypeScript and Python",
 }
 
 // checkPrivileges checks which commands of outbox-relay the current database role may run.
