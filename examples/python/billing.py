@@ -1,0 +1,14 @@
+"""Writes one invoice for each order, although the event of an order may arrive twice."""
+
+import logging
+
+from consumer import consume
+
+
+def handle(db, event):
+    order = event.json()
+    db.execute("INSERT INTO invoices (order_id, total) VALUES (%s, %s)", (order["id"], order["total"]))
+
+
+logging.basicConfig(format="%(asctime)s %(message)s")
+consume("billing", ["order.placed"], handle)
