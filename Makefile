@@ -95,7 +95,8 @@ check: lint vuln model test test-slow ## everything a change must pass
 release: ## build archives, packages and container images of this commit into dist/; PLATFORMS=linux/amd64 for one
 	scripts/release $(PLATFORMS)
 
-test-release: release ## check dist/: the same bytes again, the service in a fresh Debian, and the image; as root
+test-release: release ## check dist/: the same bytes again, the service in a fresh Debian, and the image; and `go get` of a released copy; as root
+	scripts/test-go-get
 	scripts/test-reproducible $(PLATFORMS)
 	systemd-analyze security --no-pager --offline=true --threshold=20 deploy/package/outbox-relay.service
 	go build -o bin/with-servers ./internal/stack/with-servers
