@@ -69,7 +69,7 @@ func Grants() []Grant {
 	var all []Grant
 	for _, match := range grantPattern.FindAllStringSubmatch(grants, -1) {
 		kind := cmp.Or(strings.TrimSpace(match[2]), "table")
-		for object := range strings.SplitSeq(match[3], ", ") {
+		for object := range strings.FieldsSeq(strings.ReplaceAll(match[3], ",", " ")) { // the list may have several lines
 			for privilege := range strings.SplitSeq(match[1], ", ") {
 				all = append(all, Grant{Role: match[4], Privilege: privilege, Kind: kind, Object: strings.TrimPrefix(object, "outbox.")})
 			}
