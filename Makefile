@@ -7,7 +7,7 @@ LDFLAGS  := -X $(COMMAND).version=$(VERSION) -X $(COMMAND).commit=$(COMMIT)
 TOOL     := go tool -modfile=tools/go.mod
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-setup test-on test-upgrade chaos bench bench-compare model lint fmt vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-setup test-on test-upgrade chaos bench bench-compare model lint fmt reference vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -86,6 +86,9 @@ lint: ## golangci-lint, and whether the code is formatted
 
 fmt: ## format the code
 	$(TOOL) gofumpt -l -w .
+
+reference: ## write docs/reference-*.md again, after a change of the settings or the SQL functions
+	go run -trimpath ./deploy/package/reference --pages
 
 vuln: ## look for known vulnerabilities
 	scripts/vuln

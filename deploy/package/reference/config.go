@@ -7,8 +7,6 @@ import (
 
 	"github.com/alecthomas/kong"
 	"go.yaml.in/yaml/v3"
-
-	"github.com/outbox-relay/outbox-relay/internal/config"
 )
 
 const configHeader = `# Settings of outbox-relay. The service reads this file when it starts. After a change of scan-interval or log-level,
@@ -27,26 +25,17 @@ var setInHeader = map[string]bool{"database-url-file": true, "amqp-url-file": tr
 
 // exampleConfig returns a config file with all settings. Only those of configHeader are set; the others are comments with the defaults.
 func exampleConfig() ([]byte, error) {
-	k, err := kong.New(&config.Settings{})
+	groups, err := groupSettings()
 	if err != nil {
 		return nil, err
 	}
-	var groups []string
-	flags := map[string][]*kong.Flag{} // by group
-	for _, flag := range k.Model.Flags {
-		if len(flag.Envs) == 0 || flag.Name == "config" || setInHeader[flag.Name] {
-			continue
-		}
-		group := flag.Group.Title
-		if flags[group] == nil {
-			groups = append(groups, group)
-		}
-		flags[group] = append(flags[group], flag)
-	}
 	out := bytes.NewBufferString(configHeader)
 	for _, group := range groups {
-		fmt.Fprintf(out, "\n# ---- %s ----\n", strings.TrimSuffix(group, ":"))
-		for _, flag := range flags[group] {
+		fmt.Fprintf(out, "\n# ---- %s ----\n", group.title)
+		for _, flag := range group.flags {
+			if flag.Name == "config" || setInHeader[flag.Name] {
+				continue
+			}
 			value, err := yaml.Marshal(map[string]any{flag.Name: defaultValue(flag)})
 			if err != nil {
 				return nil, err

@@ -3,6 +3,8 @@
 // documentation and the licenses. Run it in the root of the repository:
 //
 //	go run ./deploy/package/reference FOLDER
+//
+// With --pages instead of a folder it writes the reference pages in docs/, which are committed. `make reference` does that.
 package main
 
 import (
@@ -20,13 +22,39 @@ import (
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: reference FOLDER")
+		fmt.Fprintln(os.Stderr, "usage: reference FOLDER | --pages")
 		os.Exit(2)
 	}
-	if err := write(os.Args[1]); err != nil {
+	var err error
+	if os.Args[1] == "--pages" {
+		err = writePages()
+	} else {
+		err = write(os.Args[1])
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "reference:", err)
 		os.Exit(1)
 	}
+}
+
+// pages contains the functions that return the reference pages, by the path of the page in the repository.
+var pages = map[string]func() ([]byte, error){
+	"docs/reference-settings.md": settingsPage,
+	"docs/reference-sql.md":      functionsPage,
+}
+
+// writePages replaces the reference pages in the repository.
+func writePages() error {
+	for path, content := range pages {
+		text, err := content()
+		if err != nil {
+			return err
+		}
+		if err := writeFile(path, text); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // write writes all files into dir, and creates dir if it does not exist.

@@ -52,3 +52,19 @@ func parseRun(t *testing.T, args ...string) config.Settings {
 	}
 	return cli.Run.Settings
 }
+
+func TestReferencePagesAreUpToDate(t *testing.T) {
+	for path, content := range pages {
+		want, err := content()
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := os.ReadFile(filepath.Join("../../..", path))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(got) != string(want) {
+			t.Errorf("%s differs from the source: run `make reference`", path)
+		}
+	}
+}
