@@ -78,7 +78,7 @@ func TestServiceInAModuleOfItsOwn(t *testing.T) {
 	}
 	invoiced := func(orders int) {
 		t.Helper()
-		o.eventually("an invoice for each order", func() bool { return o.count("select count(distinct order_number) from invoices") == orders })
+		o.eventually("an invoice for each order", func() bool { return o.count("select count(distinct order_id) from invoices") == orders })
 	}
 	order("17")
 	order("18")

@@ -1,2 +1,2 @@
 create table orders (number text primary key);
-create table invoices (order_number text not null);
+create table invoices (order_id text not null, total integer not null);

@@ -3,6 +3,8 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"log"
 	"os"
 	"os/signal"
@@ -22,12 +24,13 @@ func main() {
 		log.Fatal(err)
 	}
 	o := inbox.DefaultOptions()
-	o.Name, o.Queue, o.DeadLetterExchange = "invoices", "service.invoices", "service.dead"
-	o.AMQPURLs, o.Database, o.Declare = []string{os.Getenv("AMQP_URL")}, pool, declare
-	o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
-		_, err := tx.Exec(ctx, "insert into invoices (order_number) values ($1)", m.AggregateID)
-		return err
-	}
+	o.Name = "billing"
+	o.Queue = "billing"
+	o.DeadLetterExchange = "billing.dead"
+	o.AMQPURLs = []string{os.Getenv("AMQP_URL")}
+	o.Database = pool
+	o.Declare = declare
+	o.Handle = writeInvoice
 	consumer, err := inbox.New(o)
 	if err != nil {
 		log.Fatal(err)
@@ -35,4 +38,16 @@ func main() {
 	if err := consumer.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func writeInvoice(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+	var order struct {
+		ID    string `json:"id"`
+		Total int    `json:"total"`
+	}
+	if err := json.Unmarshal(m.Body, &order); err != nil {
+		return fmt.Errorf("%w: %w", inbox.ErrPoison, err) // a retry can't help
+	}
+	_, err := tx.Exec(ctx, "insert into invoices (order_id, total) values ($1, $2)", order.ID, order.Total)
+	return err
 }

@@ -29,7 +29,7 @@ func placeOrder(ctx context.Context, tx pgx.Tx, order string) error {
 		return err
 	}
 	return outbox.Enqueue(ctx, tx, outbox.Event{
-		AggregateType: "order", AggregateID: order, EventType: "service.order.placed",
-		Payload: fmt.Appendf(nil, `{"order": %q}`, order),
+		AggregateType: "order", AggregateID: order, EventType: "order.placed",
+		Payload: fmt.Appendf(nil, `{"id": %q, "total": 99}`, order),
 	})
 }

@@ -18,7 +18,7 @@ func TestPlaceOrder(t *testing.T) {
 	type event struct{ Type, AggregateID, Payload string }
 	rows, _ := tx.Query(ctx, "select event_type, aggregate_id, payload from outbox.events where created_at = now() order by sequence")
 	got, err := pgx.CollectRows(rows, pgx.RowToStructByPos[event])
-	if want := []event{{"service.order.placed", "42", `{"order": "42"}`}}; err != nil || !slices.Equal(got, want) {
+	if want := []event{{"order.placed", "42", `{"id": "42", "total": 99}`}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("enqueued %v, want %v (error: %v)", got, want, err)
 	}
 }
