@@ -6,8 +6,11 @@ COMMAND  := github.com/outbox-relay/outbox-relay/internal/operations/command
 LDFLAGS  := -X $(COMMAND).version=$(VERSION) -X $(COMMAND).commit=$(COMMIT)
 TOOL     := go tool -modfile=tools/go.mod
 
+# Tests in TypeScript need a Node.js that runs it without a compiler. Debian's is too old, so conda-forge's is put into PATH then.
+FIND_NODE := node -e 'process.exit(process.features.typescript ? 0 : 1)' 2>/dev/null || PATH=$$(scripts/conda nodejs=24):$$PATH || exit
+
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-setup test-on test-upgrade chaos bench bench-compare model lint fmt reference vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-consumer test-setup test-on test-upgrade chaos bench bench-compare model lint fmt reference vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -38,14 +41,21 @@ test: test-setup ## the quick tests, on throwaway servers or those of DATABASE_U
 	scripts/servers --always gcc libc6-dev -- bin/with-servers scripts/test quick $(PACKAGES)
 
 test-slow: test-setup ## the tests that take long or need more programs; PACKAGES=./publisher/ for some
+	$(FIND_NODE); \
 	scripts/servers --always chromium etcd-server gcc libc6-dev libfaketime patroni pgbouncer postgresql prometheus \
 		python3-etcd python3-pika python3-psycopg python3-psycopg2 -- bin/with-servers scripts/test slow $(PACKAGES)
 
-# The recipes in TypeScript need a Node.js that runs it without a compiler. Debian's is too old, so conda-forge's is used then.
 test-frameworks: test-setup ## the recipes for other people's ORMs and frameworks; not a part of check
-	node -e 'process.exit(process.features.typescript ? 0 : 1)' 2>/dev/null || PATH=$$(scripts/conda nodejs=24):$$PATH || exit; \
+	$(FIND_NODE); \
 	scripts/servers --always python3-alembic python3-celery python3-django python3-psycopg python3-psycopg2 python3-sqlalchemy \
 		-- bin/with-servers scripts/test frameworks $(PACKAGES)
+
+# The command runs in the folder in which make was called, which `make -C` leaves in PWD. The user's own servers are never used.
+test-consumer: ## test a consumer in any language, on throwaway servers; CONSUMER='node billing.ts' is its command
+	@[ -n "$$CONSUMER" ] || { echo "usage: make test-consumer CONSUMER='command'; see integration_test/consumer/README.md" >&2; exit 2; }
+	go build -o bin/with-servers ./internal/stack/with-servers
+	@DATABASE_URL= AMQP_URL= OUTBOX_TEST_CONSUMER="$$CONSUMER" OUTBOX_TEST_CONSUMER_DIR="$(or $(PWD),$(CURDIR))" \
+		scripts/servers -- bin/with-servers go test -count=1 -timeout 30m -v ./integration_test/consumer/
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \
