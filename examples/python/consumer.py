@@ -27,15 +27,18 @@ import psycopg
 SCHEMA = "outbox"  # the schema that contains the inbox
 EXCHANGE = "outbox"  # the relay declares it
 MAX_ATTEMPTS = 10  # the pauses between ten attempts add up to 4 to 9 minutes
-MAX_CRASHES = 3  # an event is given up if the process has died so often during its redeliveries
+MAX_CRASHES = 3  # an event is given up if it has killed the process this often, not counting its first delivery
 TIMEOUT = 20  # seconds for each connect and statement, and between two statements of the handler
-PREFETCH = 2000  # the same for all processes; lower it only while the queue is empty, or a quorum queue changes the order
+# So many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
+# while the queue is empty. Otherwise a quorum queue changes the order of the messages that it delivers again.
+PREFETCH = 2000
 
 HANDLED = "handled"
 GIVEN_UP = "given up"
 
 log = logging.getLogger(__name__)
 log.setLevel(logging.INFO)
+logging.getLogger("pika").setLevel(logging.CRITICAL + 1)  # off, because this file logs pika's errors, in one line each
 
 
 class Poison(Exception):
@@ -48,7 +51,7 @@ class Event:
     type: str
     aggregate_type: str
     aggregate_id: str
-    headers: dict
+    headers: dict  # pika may misread fractions and negative numbers, so send those as strings
     body: bytes
 
     def json(self):
@@ -71,13 +74,14 @@ def consume(name, routing_keys, handle, stop=None):
 
     stop is a threading.Event that stops the consumer after the current event. Without it, SIGINT and SIGTERM do.
     """
-    parameters = pika.URLParameters(os.environ["AMQP_URL"])
+    amqp_parameters = _read_url("AMQP_URL", pika.URLParameters)
+    database_parameters = _read_url("DATABASE_URL", _parse_database_url)
     stop = stop or _stop_on_signals()
-    with contextlib.closing(_Inbox(os.environ["DATABASE_URL"], name, handle)) as inbox:
+    with contextlib.closing(_Inbox(database_parameters, name, handle)) as inbox:
         while not stop.is_set():
             try:
-                with pika.BlockingConnection(parameters) as connection:
-                    _consume_connection(connection, inbox, routing_keys, stop)
+                with pika.BlockingConnection(amqp_parameters) as connection, _open_channel(connection) as channel:
+                    _consume_channel(channel, inbox, routing_keys, stop)
             except (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException, OSError) as error:
                 log.warning("can't consume from RabbitMQ (AMQP_URL), connecting again: %r", error)
                 time.sleep(2)
@@ -94,10 +98,24 @@ class _Delivery:
     due_at: float = 0  # the earliest time of its next attempt, on the clock of time.monotonic
 
 
-def _consume_connection(connection, inbox, routing_keys, stop):
+@contextlib.contextmanager
+def _open_channel(connection):
+    """Opens a channel, and lets RabbitMQ close it in the end, by asking for a queue that does not exist.
+
+    If pika closes a channel, it first cancels the consumer. Another process then becomes active, and gets later events while this one
+    still holds earlier ones.
+    """
+    channel = connection.channel()
+    try:
+        yield channel
+    finally:
+        with contextlib.suppress(pika.exceptions.AMQPError):
+            channel.queue_declare("this-consumer-stops-on-purpose", passive=True)
+
+
+def _consume_channel(channel, inbox, routing_keys, stop):
     """Handles messages until stop is set. Raises if the connection or the channel ends; RabbitMQ then delivers the open messages again."""
     deliveries = []  # in the order of the queue
-    channel = connection.channel()
     _declare(channel, inbox.name, routing_keys)
     channel.basic_qos(prefetch_count=PREFETCH)
     channel.basic_consume(inbox.name, lambda _, *message: deliveries.append(_to_delivery(*message)))
@@ -105,7 +123,7 @@ def _consume_connection(connection, inbox, routing_keys, stop):
 
     while not stop.is_set():
         inbox.prune_if_due()
-        connection.process_data_events(time_limit=0 if _next_due(deliveries) else 0.1)  # receives messages, and sends heartbeats
+        channel.connection.process_data_events(time_limit=0 if _next_due(deliveries) else 0.1)  # receives messages, and sends heartbeats
         if not channel.is_open or not channel.consumer_tags:
             raise pika.exceptions.AMQPChannelError("RabbitMQ has closed the channel, or the queue was deleted")
         delivery = _next_due(deliveries)
@@ -167,10 +185,10 @@ def _next_due(deliveries):
 class _Inbox:
     """Runs the handler, and records the results in the database."""
 
-    def __init__(self, url, name, handle):
+    def __init__(self, parameters, name, handle):
         if inspect.iscoroutinefunction(handle):
             raise TypeError("the handler must not be async, because nothing would await it")
-        self.url = url
+        self.parameters = parameters
         self.name = name
         self.handle = handle
         self.db = None
@@ -180,7 +198,7 @@ class _Inbox:
     def attempt(self, delivery):
         """Tries once to handle a message. Returns HANDLED, GIVEN_UP, or the seconds until the next attempt.
 
-        An outage of the database counts as no failure.
+        While the database is down, no failure is counted.
         """
         if not re.fullmatch(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", str(delivery.event.id), re.IGNORECASE):
             log.error("a message is given up, because its message_id is no UUID: the relay did not send it")
@@ -192,12 +210,11 @@ class _Inbox:
             return HANDLED if failure is None else self._record_failure(delivery.event, failure)
         except psycopg.Error as error:
             log.warning("can't use the inbox (DATABASE_URL), trying again: %r", error)
-            self.close()  # the next connection may reach a new primary
             time.sleep(1)  # all events wait
             return 0
 
     def _check_crashes(self, delivery):
-        """Records that an attempt begins, and returns Poison if the event keeps killing the process. A first delivery can't have done that."""
+        """Records that an attempt begins, and returns Poison if the event keeps killing the process. Only redelivered messages pay for this."""
         if delivery.is_redelivered:
             crashes = self._call("begin_attempt(%s, %s, %s)", delivery.event.id, self.process_id)
             if crashes >= MAX_CRASHES:
@@ -205,19 +222,20 @@ class _Inbox:
         return None
 
     def _handle_once(self, event):
-        """Calls the handler and commits, unless the inbox has the event. Returns the error if that fails. Raises if it fails before the handler."""
-        db = self._connect()
-        # With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
-        db.execute(f"BEGIN; SET LOCAL statement_timeout = '{TIMEOUT}s'; SET LOCAL idle_in_transaction_session_timeout = '{TIMEOUT}s'")
-        is_new = self._call("first_seen(%s, %s)", event.id)
+        """Calls the handler and commits, unless the inbox has the event.
+
+        An error of the handler or of the commit is returned, because the event may be its cause. Earlier errors are raised.
+        """
+        is_handler_called = False
         try:
-            if is_new:
-                self.handle(db, event)
-            # This statement also fails if the handler has caught an error of the database. COMMIT would then roll back, and report no error.
-            db.execute(f"SELECT {SCHEMA}.forget_failures(%s, %s)", (self.name, event.id))
-            db.execute("COMMIT")
+            with self._transaction() as db:
+                is_handler_called = db.execute(f"SELECT {SCHEMA}.first_seen(%s, %s)", (self.name, event.id)).fetchone()[0]
+                if is_handler_called:
+                    self.handle(db, event)
+                db.execute(f"SELECT {SCHEMA}.forget_failures(%s, %s)", (self.name, event.id))
         except Exception as error:
-            self.close()  # rolls back
+            if not is_handler_called:
+                raise
             return error
         return None
 
@@ -240,24 +258,48 @@ class _Inbox:
             self.prune_at = time.monotonic() + (1 if deleted else 3600)
         except psycopg.Error as error:
             log.warning("can't prune the inbox (DATABASE_URL), trying again in a minute: %r", error)
-            self.close()
             self.prune_at = time.monotonic() + 60
 
     def _call(self, expression, *values):
-        """Calls an SQL function of the inbox, and returns its result. Its first argument is the consumer's name."""
-        return self._connect().execute(f"SELECT {SCHEMA}.{expression}", (self.name, *values)).fetchone()[0]
+        """Calls an SQL function of the inbox in a transaction of its own, and returns its result. Its first argument is the consumer's name."""
+        with self._transaction() as db:
+            return db.execute(f"SELECT {SCHEMA}.{expression}", (self.name, *values)).fetchone()[0]
 
-    def _connect(self):
+    @contextlib.contextmanager
+    def _transaction(self):
         if self.db is None:
-            # The settings of TCP end a connection whose server has vanished.
-            self.db = psycopg.connect(self.url, autocommit=True, connect_timeout=TIMEOUT, keepalives_idle=TIMEOUT, keepalives_interval=5,
-                                      tcp_user_timeout=TIMEOUT * 1000)
-        return self.db
+            self.db = psycopg.connect(**self.parameters, autocommit=True)
+        try:
+            # With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
+            self.db.execute(f"BEGIN; SET LOCAL statement_timeout = '{TIMEOUT}s'; SET LOCAL idle_in_transaction_session_timeout = '{TIMEOUT}s'")
+            yield self.db
+            # If the handler has rolled back, or has caught an error of the database, COMMIT saves nothing and reports no error. SAVEPOINT fails.
+            self.db.execute("SAVEPOINT is_intact; COMMIT")
+        except BaseException:
+            self.close()  # rolls back, and the next connection may reach a new primary
+            raise
 
     def close(self):
         if self.db is not None:
             self.db.close()
         self.db = None
+
+
+def _read_url(variable, parse):
+    """Parses the URL in an environment variable. The errors of the libraries would show its password."""
+    url = os.environ[variable]
+    try:
+        return parse(url)
+    except Exception:
+        raise ValueError(f"{variable} is not a valid URL; characters such as / and % in a password must be percent-encoded") from None
+
+
+def _parse_database_url(url):
+    parameters = psycopg.conninfo.conninfo_to_dict(url)
+    if "@" in parameters.get("host", "") + parameters.get("dbname", ""):
+        raise ValueError("a part of the password was taken for the host or the database")
+    # These settings of TCP end a connection whose server has vanished.
+    return {"connect_timeout": TIMEOUT, "keepalives_idle": TIMEOUT, "keepalives_interval": 5, "tcp_user_timeout": TIMEOUT * 1000, **parameters}
 
 
 def _stop_on_signals():

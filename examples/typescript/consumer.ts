@@ -15,9 +15,11 @@ import pg from 'pg'
 const schema = 'outbox' // the schema that contains the inbox
 const exchange = 'outbox' // the relay declares it
 const maxAttempts = 10 // the pauses between ten attempts add up to 4 to 9 minutes
-const maxCrashes = 3 // an event is given up if the process has died so often during its redeliveries
+const maxCrashes = 3 // an event is given up if it has killed the process this often, not counting its first delivery
 const timeoutMs = 20_000 // for the handler, and for each connect and statement
-const prefetch = 2000 // the same for all processes; lower it only while the queue is empty, or a quorum queue changes the order
+// So many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
+// while the queue is empty. Otherwise a quorum queue changes the order of the messages that it delivers again.
+const prefetch = 2000
 
 export interface Options {
   /** The name of the consumer in the inbox, and of its queue. Dead letters go to the queue NAME.dead. */
@@ -38,6 +40,7 @@ export interface OutboxEvent {
   type: string
   aggregateType: string
   aggregateId: string
+  /** amqplib rounds integers above 2^53, so send those as strings. */
   headers: Record<string, unknown>
   body: Buffer
   /** Parses the body. Throws Poison if it is not JSON. */
@@ -77,7 +80,9 @@ async function consumeConnection (url: string, inbox: Inbox, options: Options, s
   let wake = () => {}
   const fail = (error?: Error) => { failure ??= error ?? new Error('the connection was closed') }
 
-  const connection = await amqp.connect(url, { timeout: timeoutMs, noDelay: true })
+  const socket = new AbortController()
+  const socketOptions = { timeout: timeoutMs, noDelay: true, signal: socket.signal }
+  const connection = await amqp.connect(url, socketOptions)
   connection.on('error', fail).on('close', fail)
   try {
     const channel = await connection.createChannel()
@@ -112,6 +117,7 @@ async function consumeConnection (url: string, inbox: Inbox, options: Options, s
     await withTimeout(channel.close(), 'closing the channel') // sends the last acknowledgement
   } finally {
     await withTimeout(connection.close(), 'closing the connection').catch(() => {}) // it may be closed already
+    socket.abort() // if RabbitMQ has not answered, the open socket would keep the process alive
   }
 }
 
@@ -167,7 +173,7 @@ class Inbox {
     this.pool.on('error', () => {}).on('connect', (db) => db.on('error', () => {}))
   }
 
-  // Tries once to handle a message. An outage of the database counts as no failure.
+  // Tries once to handle a message. While the database is down, no failure is counted.
   async attempt (message: amqp.Message): Promise<Outcome> {
     const id = message.properties.messageId
     if (!/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(id)) {
@@ -184,33 +190,28 @@ class Inbox {
     }
   }
 
-  // Records that an attempt begins, and returns Poison if the event keeps killing the process. A first delivery can't have done that.
+  // Records that an attempt begins, and returns Poison if the event keeps killing the process. Only redelivered messages pay for this.
   private async checkCrashes (message: amqp.Message): Promise<Error | undefined> {
     if (!message.fields.redelivered) return
     const crashes = await this.call('begin_attempt($1, $2, $3)', message.properties.messageId, this.processId)
     if (crashes >= maxCrashes) return new Poison(`the process died ${crashes} times in a row while it handled the event`)
   }
 
-  // Calls the handler and commits, unless the inbox has the event. Returns the error if that fails. Throws if it fails before the handler.
+  // Calls the handler and commits, unless the inbox has the event. An error of the handler or of the commit is returned, because the event
+  // may be its cause. Earlier errors are thrown.
   private async handleOnce (message: amqp.Message): Promise<Error | undefined> {
     const consumerAndId = [this.options.name, message.properties.messageId]
-    const db = await this.pool.connect()
-    let isCommitted = false
+    let isHandlerCalled = false
     try {
-      // With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
-      await db.query(`BEGIN; SET LOCAL statement_timeout = ${timeoutMs}; SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs}`)
-      const { rows } = await db.query(`SELECT ${schema}.first_seen($1, $2) AS is_new`, consumerAndId)
-      try {
-        if (rows[0].is_new) await withTimeout(this.options.handle(db, toEvent(message)), 'the handler')
-        // This statement also fails if the handler has caught an error of the database. COMMIT would then roll back, and report no error.
+      await this.transaction(async (db) => {
+        const { rows } = await db.query(`SELECT ${schema}.first_seen($1, $2) AS is_new`, consumerAndId)
+        isHandlerCalled = rows[0].is_new
+        if (isHandlerCalled) await withTimeout(this.options.handle(db, toEvent(message)), 'the handler')
         await db.query(`SELECT ${schema}.forget_failures($1, $2)`, consumerAndId)
-        await db.query('COMMIT')
-        isCommitted = true
-      } catch (error) {
-        return error instanceof Error ? error : new Error(String(error))
-      }
-    } finally {
-      db.release(!isCommitted) // true closes the connection, which rolls back, and shuts out a handler that is still running
+      })
+    } catch (error) {
+      if (!isHandlerCalled) throw error
+      return error instanceof Error ? error : new Error(String(error))
     }
   }
 
@@ -236,8 +237,24 @@ class Inbox {
 
   // Calls an SQL function of the inbox in a transaction of its own. $1 is the consumer's name.
   private async call (expression: string, ...values: unknown[]): Promise<any> {
-    const { rows } = await this.pool.query(`SELECT ${schema}.${expression} AS result`, [this.options.name, ...values])
+    const { rows } = await this.transaction((db) => db.query(`SELECT ${schema}.${expression} AS result`, [this.options.name, ...values]))
     return rows[0].result
+  }
+
+  private async transaction<T> (work: (db: pg.PoolClient) => Promise<T>): Promise<T> {
+    const db = await this.pool.connect()
+    let isCommitted = false
+    try {
+      // With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
+      await db.query(`BEGIN; SET LOCAL statement_timeout = ${timeoutMs}; SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs}`)
+      const result = await work(db)
+      // If the handler has rolled back, or has caught an error of the database, COMMIT saves nothing and reports no error. SAVEPOINT fails.
+      await db.query('SAVEPOINT is_intact; COMMIT')
+      isCommitted = true
+      return result
+    } finally {
+      db.release(!isCommitted) // true closes the connection, which rolls back, and shuts out a handler that is still running
+    }
   }
 
   async close (): Promise<void> {

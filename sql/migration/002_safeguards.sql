@@ -54,7 +54,8 @@ $$;
 -- back. The delay is 1 s after the first failure, and doubles up to 5 minutes. Each delay is shortened at random by up to a half.
 --
 -- After max_attempts failures it calls give_up, and returns null. Then reject the message, so that it goes to the queue's dead-letter
--- exchange. Set max_attempts to 1 if a retry can't help. queue is the queue that the message came from.
+-- exchange, and go on with the next event of its ordering key. Set max_attempts to 1 if a retry can't help; with null the event is never
+-- given up. queue is the queue that the message came from.
 create function {{.schema}}.retry_or_give_up(consumer text, event_id uuid, error text, queue text default null, max_attempts integer default 10)
 returns double precision
 language plpgsql volatile set search_path = pg_catalog, pg_temp
