@@ -10,7 +10,7 @@ TOOL     := go tool -modfile=tools/go.mod
 FIND_NODE := node -e 'process.exit(process.features.typescript ? 0 : 1)' 2>/dev/null || PATH=$$(scripts/conda nodejs=24):$$PATH || exit
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo demo-keep demo-crash demo-setup payments test test-slow test-frameworks test-consumer test-setup test-on test-upgrade chaos bench bench-compare model lint fmt reference vuln check release test-release
+.PHONY: help build demo demo-keep demo-crash demo-setup servers payments test test-slow test-frameworks test-consumer test-setup test-on test-upgrade chaos bench bench-compare model lint fmt reference vuln check release test-release
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -30,6 +30,11 @@ demo-crash: demo-setup ## kill processes, and compare what is left with an outbo
 # With -trimpath, as in build, the packages that both programs use are compiled once.
 demo-setup: build
 	go -C lab build -trimpath -o ../bin/demo ./demo
+
+servers: ## start an empty throwaway PostgreSQL and RabbitMQ, print their URLs, and keep them until Ctrl-C
+	go build -o bin/with-servers ./internal/stack/with-servers
+	@unset DATABASE_URL AMQP_URL; scripts/servers -- bin/with-servers \
+		sh -c 'echo "export DATABASE_URL=\"$$DATABASE_URL\" AMQP_URL=\"$$AMQP_URL\""; exec tail -f /dev/null'
 
 payments: ## the example: kill each process on a payment's way at each point, and count what the merchant was credited
 	go build -o bin/with-servers ./internal/stack/with-servers
