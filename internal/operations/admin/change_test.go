@@ -162,8 +162,9 @@ func TestRedeliveredEventStartsAnewAndSaysWho(t *testing.T) {
 	if e := d.Timeline[1]; e.Number != 8 || e.Outcome != "redelivered" || e.By != "postgres" || e.OSUser != "ann" || e.Text != "queue bound" {
 		t.Errorf("entry %+v", e)
 	}
-	audit := one[string](b, "select concat_ws(' ', action, db_user, os_user, reason, cardinality(event_ids), event_ids[1]) from audit")
-	if audit != "redeliver postgres ann queue bound 2 "+dead.String() {
+	audit := one[string](b, "select concat_ws(' ', action, db_user, os_user, reason, cardinality(event_ids), event_ids @> $1) from audit",
+		[]uuid.UUID{dead, sent})
+	if audit != "redeliver postgres ann queue bound 2 t" {
 		t.Errorf("audit: %s", audit)
 	}
 	b.apply(byIDs("redeliver", dead))
