@@ -22,7 +22,7 @@ var audiences = []struct{ role, title, introduction string }{
 	{"outbox_writer", "For producers", "[Producers](producers.md#adding-an-event) explains the arguments of `enqueue`, which are columns of `events`."},
 	{"outbox_consumer", "For consumers", "[Consumers](consumers.md) explains the inbox. `consumer` is a name that you choose, " +
 		"and `event_id` is the `message_id` of the message. `begin_attempt` and the functions after it are only for a consumer that " +
-		"wants to find the events that kill its process, as `inbox.Consumer` does."},
+		"wants to find the events that kill its process, as ours do."},
 	{"outbox_operator", "For operators", "The [commands](commands.md) with the same names call these. `reason` must not be empty. " +
 		"The table `audit` keeps it, and also `os_user`, which is any name for the person who makes the change."},
 }
