@@ -27,9 +27,9 @@ import psycopg
 SCHEMA = "outbox"  # the schema that contains the inbox
 EXCHANGE = "outbox"  # the relay declares it
 MAX_ATTEMPTS = 10  # the pauses between ten attempts add up to 4 to 9 minutes
-MAX_CRASHES = 3  # an event is given up if it has killed the process this often, not counting its first delivery
+MAX_CRASHES = 3  # an event is given up when this many of its redeliveries have killed the process
 TIMEOUT = 20  # seconds for each connect and statement, and between two statements of the handler
-# So many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
+# This many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
 # while the queue is empty. Otherwise a quorum queue changes the order of the messages that it delivers again.
 PREFETCH = 2000
 
@@ -100,10 +100,10 @@ class _Delivery:
 
 @contextlib.contextmanager
 def _open_channel(connection):
-    """Opens a channel, and lets RabbitMQ close it in the end, by asking for a queue that does not exist.
+    """Opens a channel, and makes sure that RabbitMQ closes it, and not pika.
 
-    If pika closes a channel, it first cancels the consumer. Another process then becomes active, and gets later events while this one
-    still holds earlier ones.
+    pika would first cancel the consumer, and requeue the messages that it has not passed on. That changes the order of the events. So in
+    the end this asks for a queue that does not exist. RabbitMQ then closes the channel, and logs that as an error.
     """
     channel = connection.channel()
     try:
@@ -218,7 +218,7 @@ class _Inbox:
         if delivery.is_redelivered:
             crashes = self._call("begin_attempt(%s, %s, %s)", delivery.event.id, self.process_id)
             if crashes >= MAX_CRASHES:
-                return Poison(f"the process died {crashes} times in a row while it handled the event")
+                return Poison(f"the process died during {crashes} redeliveries of the event in a row")
         return None
 
     def _handle_once(self, event):
@@ -229,10 +229,11 @@ class _Inbox:
         is_handler_called = False
         try:
             with self._transaction() as db:
-                is_handler_called = db.execute(f"SELECT {SCHEMA}.first_seen(%s, %s)", (self.name, event.id)).fetchone()[0]
-                if is_handler_called:
+                is_new = db.execute(f"SELECT {SCHEMA}.first_seen(%s, %s)", (self.name, event.id)).fetchone()[0]
+                db.execute(f"SELECT {SCHEMA}.forget_failures(%s, %s)", (self.name, event.id))  # is rolled back if the handler fails
+                if is_new:
+                    is_handler_called = True
                     self.handle(db, event)
-                db.execute(f"SELECT {SCHEMA}.forget_failures(%s, %s)", (self.name, event.id))
         except Exception as error:
             if not is_handler_called:
                 raise

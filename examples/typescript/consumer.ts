@@ -7,6 +7,7 @@
 //
 // AMQP_URL names RabbitMQ. DATABASE_URL names the database of your effects, where `outbox-relay migrate` has run.
 // Packages: amqplib and pg. For the type checker also @types/pg and @types/node.
+// Node.js 22.18 or newer runs this file itself, if package.json has "type": "module".
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import amqp from 'amqplib'
@@ -15,9 +16,9 @@ import pg from 'pg'
 const schema = 'outbox' // the schema that contains the inbox
 const exchange = 'outbox' // the relay declares it
 const maxAttempts = 10 // the pauses between ten attempts add up to 4 to 9 minutes
-const maxCrashes = 3 // an event is given up if it has killed the process this often, not counting its first delivery
+const maxCrashes = 3 // an event is given up when this many of its redeliveries have killed the process
 const timeoutMs = 20_000 // for the handler, and for each connect and statement
-// So many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
+// This many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
 // while the queue is empty. Otherwise a quorum queue changes the order of the messages that it delivers again.
 const prefetch = 2000
 
@@ -194,7 +195,7 @@ class Inbox {
   private async checkCrashes (message: amqp.Message): Promise<Error | undefined> {
     if (!message.fields.redelivered) return
     const crashes = await this.call('begin_attempt($1, $2, $3)', message.properties.messageId, this.processId)
-    if (crashes >= maxCrashes) return new Poison(`the process died ${crashes} times in a row while it handled the event`)
+    if (crashes >= maxCrashes) return new Poison(`the process died during ${crashes} redeliveries of the event in a row`)
   }
 
   // Calls the handler and commits, unless the inbox has the event. An error of the handler or of the commit is returned, because the event
@@ -205,9 +206,9 @@ class Inbox {
     try {
       await this.transaction(async (db) => {
         const { rows } = await db.query(`SELECT ${schema}.first_seen($1, $2) AS is_new`, consumerAndId)
+        await db.query(`SELECT ${schema}.forget_failures($1, $2)`, consumerAndId) // is rolled back if the handler fails
         isHandlerCalled = rows[0].is_new
         if (isHandlerCalled) await withTimeout(this.options.handle(db, toEvent(message)), 'the handler')
-        await db.query(`SELECT ${schema}.forget_failures($1, $2)`, consumerAndId)
       })
     } catch (error) {
       if (!isHandlerCalled) throw error
