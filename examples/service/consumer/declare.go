@@ -12,6 +12,7 @@ func declare(ch *amqp.Channel) error {
 	}{
 		{"outbox", amqp.ExchangeTopic, "billing", "order.placed", amqp.Table{
 			"x-queue-type": "quorum", "x-single-active-consumer": true, "x-delivery-limit": 1000, "x-dead-letter-exchange": "billing.dead",
+			"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish", // so that RabbitMQ can't lose its dead letters
 		}},
 		{"billing.dead", amqp.ExchangeFanout, "billing.dead", "", amqp.Table{"x-queue-type": "quorum"}},
 	} {

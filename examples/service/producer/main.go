@@ -25,7 +25,7 @@ func main() {
 }
 
 func placeOrder(ctx context.Context, tx pgx.Tx, order string) error {
-	if _, err := tx.Exec(ctx, "insert into orders values ($1)", order); err != nil {
+	if _, err := tx.Exec(ctx, "insert into orders values ($1, 99)", order); err != nil {
 		return err
 	}
 	return outbox.Enqueue(ctx, tx, outbox.Event{
