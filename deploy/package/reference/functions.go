@@ -22,7 +22,7 @@ var audiences = []struct{ role, title, introduction string }{
 	{"outbox_writer", "For producers", "[Producers](producers.md#adding-an-event) explains the arguments of `enqueue`, which are columns of `events`."},
 	{"outbox_consumer", "For consumers", "[Consumers](consumers.md) explains the inbox. `consumer` is a name that you choose, " +
 		"and `event_id` is the `message_id` of the message. `begin_attempt` and the functions after it are only for a consumer that " +
-		"wants to find the events that kill its process, as ours do."},
+		"wants to find the events that kill its process."},
 	{"outbox_operator", "For operators", "The [commands](commands.md) with the same names call these. `reason` must not be empty. " +
 		"The table `audit` keeps it, and also `os_user`, which is any name for the person who makes the change."},
 }
@@ -99,6 +99,10 @@ func (f *function) describe() string {
 	comment := f.comment
 	if f.name == "cancel" || f.name == "correct" { // their later paragraphs explain the implementation
 		comment, _, _ = strings.Cut(comment, "\n--\n")
+	}
+	if f.name == "forget_failures" { // its comment is frozen, and older than give_up
+		comment = "Deletes the counts of failed attempts and of crashes. Call it in the transaction of the effect. Do not call it after give_up, " +
+			"because it deletes that record, too."
 	}
 	var out strings.Builder
 	wasItem := false
