@@ -274,7 +274,8 @@ class _Inbox:
             # With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
             self.db.execute(f"BEGIN; SET LOCAL statement_timeout = '{TIMEOUT}s'; SET LOCAL idle_in_transaction_session_timeout = '{TIMEOUT}s'")
             yield self.db
-            # If the handler has rolled back, or has caught an error of the database, COMMIT saves nothing and reports no error. SAVEPOINT fails.
+            # If the handler has rolled back, or has caught an error of the database, COMMIT would save nothing, and report no error.
+            # SAVEPOINT does fail in both cases, so that the event is not acknowledged.
             self.db.execute("SAVEPOINT is_intact; COMMIT")
         except BaseException:
             self.close()  # rolls back, and the next connection may reach a new primary

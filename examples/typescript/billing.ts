@@ -1,4 +1,4 @@
-// Writes one invoice for each order, although the event of an order may arrive twice.
+// Writes one invoice for each event, although an event may arrive twice.
 import { consume } from './consumer.ts'
 
 await consume({

@@ -249,7 +249,8 @@ class Inbox {
       // With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
       await db.query(`BEGIN; SET LOCAL statement_timeout = ${timeoutMs}; SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs}`)
       const result = await work(db)
-      // If the handler has rolled back, or has caught an error of the database, COMMIT saves nothing and reports no error. SAVEPOINT fails.
+      // If the handler has rolled back, or has caught an error of the database, COMMIT would save nothing, and report no error.
+      // SAVEPOINT does fail in both cases, so that the event is not acknowledged.
       await db.query('SAVEPOINT is_intact; COMMIT')
       isCommitted = true
       return result
