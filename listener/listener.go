@@ -58,6 +58,9 @@ const senderSeparator = "\n"
 // relayPrefix begins the id of each Listener.
 const relayPrefix = "relay "
 
+// errQueueFillsUp means that neither writers nor relays notify, because PostgreSQL's notification queue is more than a quarter full.
+var errQueueFillsUp = errors.New("PostgreSQL's notification queue fills up")
+
 // Listener LISTENs for notifications while Run runs. Any goroutine may call the other methods at any time.
 type Listener struct {
 	opts           Options
@@ -86,6 +89,7 @@ type session struct {
 	socket     net.Conn
 	receivedAt time.Time // when the last notification arrived, including pings
 	pingSentAt time.Time // when the last ping was sent to this session; zero if none was sent
+	pingErr    error     // errQueueFillsUp if that has prevented the last ping; otherwise nil
 	isVerified bool      // whether a ping has arrived, which shows that the connection works
 }
 
@@ -212,7 +216,7 @@ func (l *Listener) notify(ctx context.Context, schema string) error {
 		const notify = "select pg_catalog.pg_notify($1, $2) where pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25"
 		tag, err := conn.Exec(ctx, notify, sql.Channel, schema+senderSeparator+l.id)
 		if err == nil && tag.RowsAffected() == 0 {
-			return errors.New("PostgreSQL's notification queue fills up")
+			return errQueueFillsUp
 		}
 		return err
 	})

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -53,12 +54,15 @@ func (l *Listener) pingIfDue(ctx context.Context) (wait time.Duration) {
 	}
 	pingCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	if err := l.notify(pingCtx, ""); err != nil {
+	// If the queue fills up, writers do not notify either. So that counts as a ping that does not arrive, and the relay begins to poll.
+	err := l.notify(pingCtx, "")
+	if err != nil && !errors.Is(err, errQueueFillsUp) {
 		l.opts.Logger.Debug("listener could not notify itself", "error", err)
 		return pingRetryDelay
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	s.pingErr = err
 	if s.receivedAt.Before(began) && ctx.Err() == nil {
 		_ = s.socket.SetReadDeadline(time.Now().Add(pingTimeout)) // HandleNotification removes it
 	}
@@ -67,6 +71,9 @@ func (l *Listener) pingIfDue(ctx context.Context) (wait time.Duration) {
 
 // explainSilence returns the probable cause if no notification has arrived over a connection, not even a ping.
 func (s *session) explainSilence() error {
+	if s.pingErr != nil {
+		return s.pingErr
+	}
 	if s.isVerified {
 		return fmt.Errorf("no notification within %s: the connection is half-open", pingTimeout)
 	}
