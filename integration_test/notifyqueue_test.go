@@ -2,6 +2,8 @@ package integration_test
 
 import (
 	"errors"
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -13,14 +15,15 @@ import (
 // PostgreSQL's notification queue belongs to all databases of a server. If another application fills it, each commit that notifies
 // fails. A relay must not make services' commits notify then, and has to find their events all the same.
 //
-//test:slow needs PostgreSQL 17
+//test:slow needs PostgreSQL 18 from conda-forge
 func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	t.Parallel()
-	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true})
+	conda := exec.CommandContext(t.Context(), "../scripts/conda", "postgresql=18") // before PostgreSQL 17 the queue always has 8 GB
+	conda.Stderr = t.Output()
+	bin, err := conda.Output()
+	must(t, err)
+	server := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true, PostgresBin: strings.TrimSpace(string(bin))})
 	o := newOutboxAt(t, server.DatabaseURL, "outbox")
-	if o.count("select current_setting('server_version_num')::int") < 170000 {
-		t.Skip("before PostgreSQL 17 the queue always has 8 GB")
-	}
 	o.exec("alter system set max_notify_queue_pages = 64")
 	must(t, server.Postgres.Stop(t.Context()))
 	must(t, server.Postgres.Start(t.Context()))
@@ -51,7 +54,7 @@ func TestFullNotificationQueueFailsNoInsert(t *testing.T) {
 	o.insert(l, "with a full queue", 1)
 	o.reconcile(l, c) // without a scan
 
-	_, err := other.Exec(t.Context(), "rollback")
+	_, err = other.Exec(t.Context(), "rollback")
 	must(t, err)
 	relay.says("listener is back")
 	relay.ready()

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -24,6 +25,7 @@ func (s *Stack) startPostgres(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+	bin = cmp.Or(o.PostgresBin, bin)
 	user, err := serverUser("postgres")
 	if err != nil {
 		return fmt.Errorf("PostgreSQL refuses to run as root: %w", err)

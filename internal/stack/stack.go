@@ -27,6 +27,8 @@ import (
 type Options struct {
 	NoPostgres bool // do not start PostgreSQL
 	NoRabbitMQ bool // do not start RabbitMQ
+	// PostgresBin is the folder with PostgreSQL's programs. If it is empty, the function PostgresBin finds it.
+	PostgresBin string
 	// NoFsync switches off PostgreSQL's fsync, which makes commits faster. The data then survives everything except a crash of the machine.
 	NoFsync bool
 	// Instrumented enables logical decoding, and pg_stat_statements if that is installed.
