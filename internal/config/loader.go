@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -96,13 +97,17 @@ func (l *Loader) AddProblem(flag string, value any, reason string) {
 	l.add(l.fullName(flag), maskUnlessFile(flag, value), l.originOf(flag), reason)
 }
 
-// maskUnlessFile returns asterisks instead of the value of a setting such as --api-token-file, unless a file with this name exists.
+// maskUnlessFile returns asterisks instead of the value of a setting such as --api-token-file, unless that file or its folder exists.
 // Otherwise the value may be the secret itself, given to the wrong setting. The values of other settings are returned unchanged.
 func maskUnlessFile(flag string, value any) any {
 	if !strings.HasSuffix(flag, "-file") {
 		return value
 	}
-	if _, err := os.Stat(fmt.Sprint(value)); err != nil {
+	path := fmt.Sprint(value)
+	if folder := filepath.Dir(path); folder != "." && folder != "/" { // these two exist for most secrets, too
+		path = folder
+	}
+	if _, err := os.Stat(path); err != nil {
 		return "***"
 	}
 	return value

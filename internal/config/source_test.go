@@ -105,7 +105,14 @@ func TestSecretInPlaceOfAFileIsNotShown(t *testing.T) {
 			}
 		}
 	}
-	if _, err := parse(t, nil, "--api-token-file="+existing); err == nil || !strings.Contains(err.Error(), `is "`+existing) {
-		t.Errorf("a file that exists is not named: %v", err)
+	for path, want := range map[string]string{
+		existing:              existing,
+		existing + "-missing": existing + "-missing", // its folder exists
+		"/" + token:           "***",
+		"base64/" + token:     "***",
+	} {
+		if _, err := parse(t, nil, "--api-token-file="+path); err == nil || !strings.Contains(err.Error(), `is "`+want+`"`) {
+			t.Errorf("%s is not shown as %s: %v", path, want, err)
+		}
 	}
 }
