@@ -32,7 +32,7 @@ var mayChange = regexp.MustCompile(strings.Join([]string{
 	`^default --(amqp-url|batch-size|confirm-timeout|grace|http-addr|log-format|log-level|scan-interval|wake) `,
 }, "|"))
 
-// The program must have each name of docs/stable-names.txt, and the list must have each name of the program, unless it may change.
+// The test fails if a name in docs/stable-names.txt is gone from the program, or if a new name is neither listed nor matched by mayChange.
 // Nothing writes that list, so that a name can leave it only if somebody deletes the line.
 func TestStableNames(t *testing.T) {
 	t.Parallel()

@@ -85,10 +85,10 @@ func checkDuplicates(e *env) {
 		e.awaitPublished()
 	}
 	e.holdHandler(held)
-	repeat() // while the first message is handled
+	repeat() // a duplicate arrives while the first message is being handled
 	e.releaseHandler()
 	e.awaitInvoices()
-	repeat() // after it was handled
+	repeat() // another duplicate arrives after that
 	e.send(good)
 	e.awaitInvoices()
 }
@@ -195,7 +195,7 @@ func checkKill(e *env) {
 func checkStop(e *env) {
 	e.holdHandler(manyAround(held)...)
 	e.consumer.signal(syscall.SIGTERM)
-	time.Sleep(time.Second) // the handler goes on for so long after the signal
+	time.Sleep(time.Second) // so that the signal arrives while the handler still runs
 	e.releaseHandler()
 	if state := e.awaitExit(); !state.Success() {
 		e.t.Errorf("After SIGTERM the consumer ended with %q. It has to end with exit code 0.", state)

@@ -37,7 +37,7 @@ type env struct {
 	t   *testing.T      // the check that is running
 	ctx context.Context // done after the last check, or after Ctrl-C
 
-	db                         *pgx.Conn // a superuser's; it holds the lock for which a held handler waits
+	db                         *pgx.Conn // a superuser's connection; holdHandler takes its advisory lock here
 	broker                     *amqp.Connection
 	channel                    *amqp.Channel
 	databaseProxy, brokerProxy *stacktest.Proxy
@@ -59,7 +59,7 @@ func newEnv(t *testing.T, dir, command string) *env {
 	t.Cleanup(stop)
 	e := &env{t: t, ctx: ctx, dir: dir, command: command, deadLetters: map[string]string{}}
 
-	databaseURL := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL // because roles belong to a whole server
+	databaseURL := stacktest.StartServers(t, stack.Options{NoRabbitMQ: true}).DatabaseURL // its own server, because the test creates roles
 	e.db = stacktest.Connect(t, databaseURL)
 	must(t, sql.Migrate(ctx, e.db, "outbox", nil))
 	e.exec(sql.GrantStatements("outbox"))
@@ -150,7 +150,7 @@ const (
 	garbled kind = "garbled" // the body is no JSON, and has a zero byte, which PostgreSQL refuses in an error text
 )
 
-// manyAround returns 210 orders of one key, of which the fifth is special, and 30 orders of other keys between them.
+// manyAround returns 240 orders: 210 with one ordering key, mixed with 30 that have other keys. The fifth order has the kind special.
 func manyAround(special kind) []kind {
 	orders := slices.Repeat([]kind{good, good, good, good, good, good, good, other}, 30)
 	orders[4] = special

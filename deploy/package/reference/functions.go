@@ -39,7 +39,7 @@ var (
 // function is a function that users call.
 type function struct {
 	name      string
-	signature string   // with the defaults and the result, as the migration has it
+	signature string   // name, arguments with their defaults, and result type, copied from the migration
 	comment   string   // the lines above the definition, each with its "--"
 	roles     []string // the roles that may call it
 }
