@@ -8,17 +8,19 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 // Proxy forwards TCP connections to a server, and can simulate failures of the network. It has one goroutine that accepts connections, and
-// two for each connection. Close waits for them. Any goroutine may call its methods.
+// two for each connection, or four with a delay. Close waits for them. Any goroutine may call its methods.
 type Proxy struct {
 	URL string // the server's URL, but with the address of the proxy
 
 	address, server string
 	goroutines      sync.WaitGroup
+	roundTrip       atomic.Int64 // the time.Duration of SetDelay
 
 	mu       sync.Mutex
 	changed  sync.Cond    // signals that a connection was closed or is no longer stalled
@@ -158,6 +160,10 @@ func (p *Proxy) Resume() error {
 	return nil
 }
 
+// SetDelay adds roundTrip to each round trip, on open and new connections, without limiting the throughput.
+// SetDelay(0) ends the delay; Resume does not.
+func (p *Proxy) SetDelay(roundTrip time.Duration) { p.roundTrip.Store(int64(roundTrip)) }
+
 // Accepted returns the number of connections that the proxy has accepted so far.
 func (p *Proxy) Accepted() int {
 	p.mu.Lock()
@@ -215,13 +221,15 @@ func (p *Proxy) connect(c *proxyConn) {
 // forward copies data from one side to the other, until one of them closes the connection.
 func (p *Proxy) forward(c *proxyConn, d Direction, to, from net.Conn) {
 	defer p.lockAndClose(c)
+	w := &delayedWriter{to: to}
+	defer w.flush()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
 		if !p.awaitResume(c, d, buffer[:n]) || err != nil && n == 0 {
 			return
 		}
-		if _, err := to.Write(buffer[:n]); err != nil {
+		if err := w.write(buffer[:n], oneWay(time.Duration(p.roundTrip.Load()), d)); err != nil {
 			return
 		}
 	}

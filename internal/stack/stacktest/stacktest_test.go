@@ -56,6 +56,30 @@ func TestVhostIsTheTestsOwnAndGoesWithIt(t *testing.T) {
 	}
 }
 
+func TestProxyDelaysOpenConnection(t *testing.T) {
+	p := stacktest.NewProxy(t, echoServer(t))
+	u, _ := url.Parse(p.URL)
+	conn, err := net.Dial("tcp", u.Host)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	for _, delay := range []time.Duration{0, 50 * time.Millisecond, 0, 20 * time.Millisecond} {
+		p.SetDelay(delay)
+		began, sent := time.Now(), delay.String()
+		if _, err := io.WriteString(conn, sent); err != nil {
+			t.Fatal(err)
+		}
+		got := make([]byte, len(sent))
+		if _, err := io.ReadFull(conn, got); err != nil || string(got) != sent {
+			t.Fatalf("got %q and %v, want %q", got, err, sent)
+		}
+		if took := time.Since(began); took < delay {
+			t.Errorf("the round trip took %s, want at least %s", took, delay)
+		}
+	}
+}
+
 func TestProxy(t *testing.T) {
 	p := stacktest.NewProxy(t, echoServer(t))
 	u, _ := url.Parse(p.URL)
