@@ -150,11 +150,12 @@ func TestScanFindsChangesByHand(t *testing.T) {
 func TestRealListenerReportsWritersAndOperators(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
+	useConn := func(ctx context.Context, use func(*pgx.Conn) error) error {
+		return o.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return use(conn.Conn()) })
+	}
 	l := listener.New(listener.Options{
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, o.url) },
-		UseConn: func(ctx context.Context, use func(*pgx.Conn) error) error {
-			return o.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return use(conn.Conn()) })
-		},
+		UseConn: useConn, UseOutboxConn: useConn,
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	subscription := l.Subscribe("outbox")

@@ -40,7 +40,10 @@ type Options struct {
 	// UseConn calls use with a connection other than the one that LISTENs, and returns its error. Several goroutines call it. The
 	// connection may lead to a pooler (see [sql.Database]).
 	UseConn func(ctx context.Context, use func(*pgx.Conn) error) error
-	Logger  *slog.Logger
+	// UseOutboxConn is like UseConn, for [Subscription.NotifyOthers]. All outboxes may call that at the same time, and
+	// the Listener's own statements should not queue behind them.
+	UseOutboxConn func(ctx context.Context, use func(*pgx.Conn) error) error
+	Logger        *slog.Logger
 }
 
 const (
@@ -211,13 +214,11 @@ func (l *Listener) signalConnectionChanged() {
 }
 
 // notify sends a notification for a schema, or a ping if schema is empty. Like writers, it does not add to a queue that is filling up.
-func (l *Listener) notify(ctx context.Context, schema string) error {
-	return l.opts.UseConn(ctx, func(conn *pgx.Conn) error {
-		const notify = "select pg_catalog.pg_notify($1, $2) where pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25"
-		tag, err := conn.Exec(ctx, notify, sql.Channel, schema+senderSeparator+l.id)
-		if err == nil && tag.RowsAffected() == 0 {
-			return errQueueFillsUp
-		}
-		return err
-	})
+func (l *Listener) notify(ctx context.Context, conn *pgx.Conn, schema string) error {
+	const notify = "select pg_catalog.pg_notify($1, $2) where pg_catalog.pg_notification_queue_usage() operator(pg_catalog.<) 0.25"
+	tag, err := conn.Exec(ctx, notify, sql.Channel, schema+senderSeparator+l.id)
+	if err == nil && tag.RowsAffected() == 0 {
+		return errQueueFillsUp
+	}
+	return err
 }

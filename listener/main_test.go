@@ -56,7 +56,8 @@ func listen(tb testing.TB, url, listenURL string) *fixture {
 	}
 	config.RuntimeParams["application_name"] = name
 	b.Listener = New(Options{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) }, UseConn: b.useConn,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) },
+		UseConn: b.useConn, UseOutboxConn: b.useConn,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	b.Subscription = b.Subscribe("outbox")

@@ -55,7 +55,7 @@ func (l *Listener) pingIfDue(ctx context.Context) (wait time.Duration) {
 	pingCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	// If the queue fills up, writers do not notify either. So that counts as a ping that does not arrive, and the relay begins to poll.
-	err := l.notify(pingCtx, "")
+	err := l.opts.UseConn(pingCtx, func(conn *pgx.Conn) error { return l.notify(pingCtx, conn, "") })
 	if err != nil && !errors.Is(err, errQueueFillsUp) {
 		l.opts.Logger.Debug("listener could not notify itself", "error", err)
 		return pingRetryDelay

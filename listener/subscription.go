@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 )
 
@@ -73,7 +75,7 @@ func (s *Subscription) RoundTrip() (roundTrip time.Duration, connected bool) {
 
 // NotifyOthers sends a notification to the other relays of this outbox.
 func (s *Subscription) NotifyOthers(ctx context.Context) error {
-	return s.listener.notify(ctx, s.schema)
+	return s.listener.opts.UseOutboxConn(ctx, func(conn *pgx.Conn) error { return s.listener.notify(ctx, conn, s.schema) })
 }
 
 // recordNotification handles a notification for the outbox. number is the value that a writer got from the counter, or 0 for another sender.

@@ -174,7 +174,7 @@ func (s *Scanner) claimGeneral(ctx context.Context, f *Frontier, r *Request) (Cl
 func (s *Scanner) queryClaim(ctx context.Context, statement string, args namedArgs, read func(pgx.Rows) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.claimTimeout)
 	defer cancel()
-	err := s.query(ctx, statement, args, read)
+	err := s.query(kindEvents)(ctx, statement, args, read)
 	switch {
 	case err == nil:
 		s.claimTimeout = statementTimeout

@@ -10,13 +10,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/semaphore"
 )
 
 // Database is the connection pool that the Scanners of one database share. Any goroutine may call its methods.
 type Database struct {
-	pool      *pool
-	slowConns *semaphore.Weighted // counts the connections that scans use
+	pool *pool
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
 	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
@@ -32,7 +30,7 @@ const cachedStatements = 4096
 // OpenDatabase returns a Database, which connects when it is first used. behindPooler says that a pooler in transaction mode is between relay
 // and server; pgbouncer is also detected automatically. Call Close to close the Database.
 func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, behindPooler bool) (d *Database, err error) {
-	d = &Database{slowConns: semaphore.NewWeighted(MinConns / 2)}
+	d = &Database{}
 	d.behindPooler.Store(behindPooler)
 	poolConfig = poolConfig.Copy()
 	poolConfig.MaxConns = poolSize(poolConfig, runtime.NumCPU())
@@ -95,7 +93,13 @@ func ClosePool(pool *pgxpool.Pool) {
 //
 // If the connection is lost or gives no answer for long, Use replaces all connections, because each would make another statement fail.
 func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
-	return d.useHome(ctx, nil, func(conn *pgx.Conn, _ bool) error { return use(conn) })
+	return d.use(ctx, slotRequest{kind: kindEvents}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
+}
+
+// UseForListener is like Use, for the listener's checks and pings. They have their own share of the connections, so
+// they do not queue behind the statements of the outboxes.
+func (d *Database) UseForListener(ctx context.Context, use func(*pgx.Conn) error) error {
+	return d.use(ctx, slotRequest{kind: kindListener}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
 }
 
 // homeOf returns the home of the outbox in a schema (see [pool]), or nil. Behind a pooler there is none, because nothing is prepared.
@@ -106,11 +110,11 @@ func (d *Database) homeOf(schema string) *slot {
 	return d.pool.home(schema)
 }
 
-// useHome is like Use, but prefers the connection of home, which may be nil. isAway tells use that it has got another one instead.
-func (d *Database) useHome(ctx context.Context, home *slot, use func(conn *pgx.Conn, isAway bool) error) error {
-	slot, conn, err := d.acquire(ctx, wish{home: home})
+// use is like Use, for any request. isAway is true if the request has a home, but has got another connection.
+func (d *Database) use(ctx context.Context, request slotRequest, use func(conn *pgx.Conn, isAway bool) error) error {
+	slot, conn, err := d.acquire(ctx, request)
 	if isTooManyConnections(err) && d.pool.hasConnection() {
-		slot, conn, err = d.acquire(ctx, wish{isConnected: true})
+		slot, conn, err = d.acquire(ctx, slotRequest{kind: request.kind, needsConnected: true})
 	}
 	if err != nil {
 		return err
@@ -118,16 +122,20 @@ func (d *Database) useHome(ctx context.Context, home *slot, use func(conn *pgx.C
 	defer d.pool.release(slot)
 	defer conn.Release()
 	began := time.Now()
-	err = use(conn.Conn(), home != nil && slot != home)
+	err = use(conn.Conn(), request.home != nil && slot != request.home)
 	if conn.Conn().IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout/2) {
 		d.pool.reset()
+	}
+	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
+		d.pool.reset()
+		return fmt.Errorf("the database is read-only, or a standby: %w", err)
 	}
 	return err
 }
 
 // acquire takes a slot and its connection, and connects if necessary. Unless it returns an error, the caller has to release both.
-func (d *Database) acquire(ctx context.Context, w wish) (*slot, *pgxpool.Conn, error) {
-	slot, err := d.pool.take(ctx, w)
+func (d *Database) acquire(ctx context.Context, request slotRequest) (*slot, *pgxpool.Conn, error) {
+	slot, err := d.pool.take(ctx, request)
 	if err != nil {
 		return nil, nil, err
 	}

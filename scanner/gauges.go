@@ -26,7 +26,7 @@ const maxCountedKeys = 5000
 // ReadGauges reads the metrics. It takes a few milliseconds, or up to a few hundred if very many events wait.
 func (s *Scanner) ReadGauges(ctx context.Context) (Gauges, error) {
 	args := pgx.StrictNamedArgs{"max_counted": s.maxCounted, "max_keys": maxCountedKeys}
-	rows, err := queryAll(ctx, s.query, pgx.RowToStructByName[Gauges], s.statements.Gauges, args)
+	rows, err := queryAll(ctx, s.query(kindMonitoring), pgx.RowToStructByName[Gauges], s.statements.Gauges, args)
 	if err != nil {
 		return Gauges{}, fmt.Errorf("counting events for monitoring: %w", err)
 	}

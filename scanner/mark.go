@@ -44,7 +44,7 @@ type Mark struct {
 func (s *Scanner) Mark(ctx context.Context, term Term, marks []*Mark) (unmarked map[uuid.UUID]error, err error) {
 	isPlain := func(m *Mark) bool { return m.Status == event.Published && m.Error == "" }
 	if plain := slices.DeleteFunc(slices.Clone(marks), func(m *Mark) bool { return !isPlain(m) }); len(plain) > 0 {
-		changed, err := exec(ctx, s.queryOnce, s.statements.MarkPublished, publishedArgs(plain))
+		changed, err := exec(ctx, s.queryOnce(kindEvents), s.statements.MarkPublished, publishedArgs(plain))
 		if err != nil && !IsRefusal(err) {
 			return nil, fmt.Errorf("marking %d events: %w", len(marks), err)
 		}
@@ -57,7 +57,7 @@ func (s *Scanner) Mark(ctx context.Context, term Term, marks []*Mark) (unmarked 
 	}
 	unmarked = map[uuid.UUID]error{}
 	err = Bisect(ctx, marks, func(ctx context.Context, marks []*Mark) error {
-		rows, err := queryAll(ctx, s.query, pgx.RowToStructByName[unmarkedRow], s.statements.Mark, s.markArgs(term, marks))
+		rows, err := queryAll(ctx, s.query(kindEvents), pgx.RowToStructByName[unmarkedRow], s.statements.Mark, s.markArgs(term, marks))
 		for _, row := range rows {
 			unmarked[row.ID] = row.cause()
 		}

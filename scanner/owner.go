@@ -34,7 +34,7 @@ type Owner struct {
 
 // ReadOwner returns the owner of the outbox.
 func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
-	owners, err := queryAll(ctx, s.query, pgx.RowToStructByName[Owner], s.statements.ReadOwner, nil)
+	owners, err := queryAll(ctx, s.query(kindHeartbeat), pgx.RowToStructByName[Owner], s.statements.ReadOwner, nil)
 	if err != nil {
 		return Owner{}, fmt.Errorf("reading the owner of the outbox: %w", err)
 	}
@@ -46,9 +46,9 @@ func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
 // succeeds.
 func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor time.Duration) (ok bool, err error) {
 	args := namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor}
-	ids, err := queryAll(ctx, s.queryOnce, pgx.RowTo[string], s.statements.TakeOver, args)
+	ids, err := queryAll(ctx, s.queryOnce(kindEvents), pgx.RowTo[string], s.statements.TakeOver, args)
 	if isLockTimeout(err) {
-		_, err = exec(ctx, s.queryOnce, s.statements.EndFrozenOwner, nil)
+		_, err = exec(ctx, s.queryOnce(kindEvents), s.statements.EndFrozenOwner, nil)
 	}
 	if err != nil {
 		return false, fmt.Errorf("taking over the outbox: %w", err)
@@ -66,7 +66,7 @@ func (s *Scanner) IsConnected(ctx context.Context, instance string) (bool, error
 	if instance == s.opts.Instance {
 		return false, nil
 	}
-	rows, err := queryAll(ctx, s.queryOnce, pgx.RowTo[bool], s.statements.IsConnected, namedArgs{"relay": instance})
+	rows, err := queryAll(ctx, s.queryOnce(kindMonitoring), pgx.RowTo[bool], s.statements.IsConnected, namedArgs{"relay": instance})
 	if err != nil {
 		return false, fmt.Errorf("looking for the sessions of relay %s: %w", instance, err)
 	}
@@ -76,7 +76,7 @@ func (s *Scanner) IsConnected(ctx context.Context, instance string) (bool, error
 // Heartbeat writes a heartbeat that expires after validFor, which may be negative. It returns ErrTermOver, and writes nothing, if the term is
 // over.
 func (s *Scanner) Heartbeat(ctx context.Context, term Term, validFor time.Duration) error {
-	written, err := exec(ctx, s.queryUrgently, s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor})
+	written, err := exec(ctx, s.queryOnce(kindHeartbeat), s.statements.Heartbeat, namedArgs{"term": term, "valid_for": validFor})
 	if err == nil && written == 0 {
 		err = ErrTermOver
 	}
@@ -88,7 +88,7 @@ func (s *Scanner) Heartbeat(ctx context.Context, term Term, validFor time.Durati
 
 // Resign ends a term. ok is false if it was over already.
 func (s *Scanner) Resign(ctx context.Context, term Term) (ok bool, err error) {
-	deleted, err := exec(ctx, s.queryOnce, s.statements.Resign, namedArgs{"term": term})
+	deleted, err := exec(ctx, s.queryOnce(kindEvents), s.statements.Resign, namedArgs{"term": term})
 	if err != nil {
 		return false, fmt.Errorf("giving up the outbox: %w", err)
 	}

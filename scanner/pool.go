@@ -1,7 +1,9 @@
 package scanner
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +19,9 @@ const (
 	// slowAfter is the time after which a statement is slow, so that others no longer wait for its connection. If it were shorter, ordinary
 	// statements would be slow on a busy machine. It is below lockTimeout, so that a statement that waits for a lock is slow.
 	slowAfter = 40 * time.Millisecond
+	// awayPenalty is how much later a statement counts as having arrived if it would run away from its home. Otherwise,
+	// under full load, most statements would run away from home, and planning them would add to the load.
+	awayPenalty = time.Second
 )
 
 // pool decides which connection a statement gets. Any goroutine may call its methods.
@@ -25,43 +30,54 @@ const (
 // ordinary pool, each connection would soon have the plans of each outbox. So if there are many outboxes, each has a home: the only
 // connection on which its statements are prepared.
 //
-// A statement waits for its home, but not behind a slow one. Then it takes any free connection, and is planned there for this one time.
-// A connection that becomes free serves the statements whose home it is before those of other homes. Otherwise, under full load, most
-// statements would run away from home, and planning them would add to the load. Statements without a home come before both.
+// A statement waits for its home, but not behind a slow one. Then it takes any free connection, and is planned there
+// for this one time. If several statements could run, their kinds alternate (see [shares]), and within a kind the
+// one that has waited longest goes first.
 type pool struct {
 	slots []*slot // the spare ones come first
 
 	mu      sync.Mutex
-	homes   map[string]*slot // by schema
-	waiters []*waiter        // in the order of their arrival
+	homes   map[string]*slot          // by schema
+	queues  map[slotRequest][]*waiter // the waiters in the order of their arrival; no queue is empty
+	used    [numKinds]int             // the number of slots that each kind is using
+	recheck *time.Timer               // calls assignFreeSlots when a statement may have become slow
 }
 
 // slot is the place of one connection.
 type slot struct {
-	conn    *pgxpool.Pool // has at most one connection, which it opens when needed, and closes if it is broken or idle for long
-	takenAt time.Time     // zero while the slot is free; pool.mu guards it
-}
+	conn *pgxpool.Pool // has at most one connection, which it opens when needed, and closes if it is broken or idle for long
 
-// isSlow reports whether a slow statement has the slot. The caller holds pool.mu.
-func (s *slot) isSlow() bool { return !s.takenAt.IsZero() && time.Since(s.takenAt) >= slowAfter }
+	// pool.mu guards these fields.
+	takenAt  time.Time           // zero while the slot is free
+	takenBy  kind                // valid while the slot is taken
+	servedAt [numKinds]time.Time // when each kind has last taken the slot
+}
 
 func (s *slot) isConnected() bool { return s.conn.Stat().TotalConns() > 0 }
 
-// wish says which slot a statement wants. With the zero value any will do.
-type wish struct {
-	home        *slot // the one that it prefers
-	isConnected bool  // whether it needs one that is connected, because the server allows no further connection
+// slotRequest describes a statement that needs a slot.
+type slotRequest struct {
+	kind kind
+	home *slot // the slot that it prefers; nil if any will do
+
+	needsConnected bool // whether the slot must be connected, because the server allows no further connection
 }
 
 // waiter is a statement that waits for a slot.
 type waiter struct {
-	wish
-	got chan *slot
+	slotRequest
+	arrivedAt time.Time
+	got       chan *slot
 }
 
 // newPool returns a pool of config.MaxConns connections, without opening any.
 func newPool(ctx context.Context, config *pgxpool.Config) (*pool, error) {
-	p := &pool{homes: map[string]*slot{}}
+	p := &pool{homes: map[string]*slot{}, queues: map[slotRequest][]*waiter{}}
+	p.recheck = time.AfterFunc(time.Hour, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.assignFreeSlots()
+	})
 	for range config.MaxConns {
 		single := config.Copy()
 		single.MaxConns = 1
@@ -90,80 +106,129 @@ func (p *pool) home(schema string) *slot {
 }
 
 // take waits for a slot, which the caller has to release. It fails only if ctx is done.
-func (p *pool) take(ctx context.Context, wanted wish) (*slot, error) {
-	w := &waiter{wish: wanted, got: make(chan *slot, 1)}
+func (p *pool) take(ctx context.Context, request slotRequest) (*slot, error) {
+	w := &waiter{slotRequest: request, arrivedAt: time.Now(), got: make(chan *slot, 1)}
 	p.mu.Lock()
-	p.waiters = append(p.waiters, w)
-	for {
-		p.assignFreeSlots()
-		var homeMayBeSlow <-chan time.Time
-		if w.home != nil && len(w.got) == 0 {
-			homeMayBeSlow = time.After(slowAfter - time.Since(w.home.takenAt)%slowAfter)
-		}
-		p.mu.Unlock()
-
-		select {
-		case s := <-w.got:
-			return s, nil
-		case <-homeMayBeSlow:
-			p.mu.Lock()
-		case <-ctx.Done():
-			p.leave(w)
-			return nil, ctx.Err()
-		}
+	p.queues[request] = append(p.queues[request], w)
+	p.assignFreeSlots()
+	p.mu.Unlock()
+	select {
+	case s := <-w.got:
+		return s, nil
+	case <-ctx.Done():
+		p.leave(w)
+		return nil, fmt.Errorf("waiting for a free connection to PostgreSQL: %w", ctx.Err())
 	}
 }
 
 // leave ends the wait of w. If w has just got a slot, leave releases it.
 func (p *pool) leave(w *waiter) {
 	p.mu.Lock()
-	p.waiters = slices.DeleteFunc(p.waiters, func(other *waiter) bool { return other == w })
+	p.dequeue(w)
 	p.mu.Unlock()
 	if len(w.got) > 0 {
 		p.release(<-w.got)
 	}
 }
 
+// dequeue removes w from its queue, if it is still there. The caller holds p.mu.
+func (p *pool) dequeue(w *waiter) {
+	p.queues[w.slotRequest] = slices.DeleteFunc(p.queues[w.slotRequest], func(other *waiter) bool { return other == w })
+	if len(p.queues[w.slotRequest]) == 0 {
+		delete(p.queues, w.slotRequest)
+	}
+}
+
 // release frees a slot that take has returned, after the caller has released its connection.
 func (p *pool) release(s *slot) {
-	// If a statement has timed out, pgx may still be opening or closing the connection. That can take seconds if the server is silent. The
-	// slot stays taken meanwhile, so that the next statement gets another one.
-	if stat := s.conn.Stat(); stat.TotalConns() > stat.IdleConns() {
-		time.AfterFunc(slowAfter, func() { p.release(s) })
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.takenAt = time.Time{}
+	p.used[s.takenBy]--
+	p.freeWhenIdle(s)
+}
+
+// freeWhenIdle frees a slot that no statement uses. If a statement has timed out, pgx may still be opening or closing
+// the connection. That can take seconds if the server is silent. The slot stays taken meanwhile, so that the next
+// statement gets another one. The caller holds p.mu.
+func (p *pool) freeWhenIdle(s *slot) {
+	if stat := s.conn.Stat(); stat.TotalConns() == stat.IdleConns() {
+		s.takenAt = time.Time{}
+	} else {
+		time.AfterFunc(slowAfter, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.freeWhenIdle(s)
+		})
+	}
 	p.assignFreeSlots()
 }
 
-// assignFreeSlots gives each free slot to a waiter, if one takes it. It begins with the first slot, so that the last ones stay idle and close
-// their connections if they are not needed. The caller holds p.mu.
+// assignFreeSlots gives free slots to the waiters that may take them. The caller holds p.mu.
 func (p *pool) assignFreeSlots() {
-	for _, s := range p.slots {
-		if !s.takenAt.IsZero() {
-			continue
+	for len(p.queues) > 0 {
+		now := time.Now()
+		w, s := p.nextWaiter(now)
+		if w == nil {
+			p.recheck.Reset(p.timeUntilSlow(now))
+			return
 		}
-		if i := p.nextWaiter(s); i >= 0 {
-			s.takenAt = time.Now()
-			p.waiters[i].got <- s
-			p.waiters = slices.Delete(p.waiters, i, i+1)
-		}
+		p.dequeue(w)
+		s.takenAt, s.takenBy, s.servedAt[w.kind] = now, w.kind, now
+		p.used[w.kind]++
+		w.got <- s
 	}
 }
 
-// nextWaiter returns the index of the waiter that gets the free slot s, or -1. The caller holds p.mu.
-func (p *pool) nextWaiter(s *slot) int {
-	// Statements without a home connection come first. They include heartbeats, which must not be late, and the listener's check for
-	// commits, which wakes all outboxes.
-	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == nil && (!w.isConnected || s.isConnected()) }); i >= 0 {
-		return i
+// nextWaiter returns the waiter that goes next and its slot, or nil if all have to wait. The caller holds p.mu.
+func (p *pool) nextWaiter(now time.Time) (next *waiter, nextSlot *slot) {
+	free := slices.DeleteFunc(slices.Clone(p.slots), func(s *slot) bool { return !s.takenAt.IsZero() })
+	var nextPriority float64
+	var nextArrival time.Time
+	for _, queue := range p.queues {
+		w := queue[0]
+		if !p.mayTake(w.kind, len(free)) {
+			continue
+		}
+		s, arrival := w.choose(free, now), w.arrivedAt
+		if s == nil {
+			continue
+		}
+		if w.home != nil && w.home != s {
+			arrival = arrival.Add(awayPenalty)
+		}
+		priority := s.priority(w.kind, now)
+		if next == nil || cmp.Or(cmp.Compare(nextPriority, priority), arrival.Compare(nextArrival)) < 0 {
+			next, nextSlot, nextPriority, nextArrival = w, s, priority, arrival
+		}
 	}
-	if i := slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home == s }); i >= 0 {
-		return i
+	return next, nextSlot
+}
+
+// choose returns the free slot that w would take, or nil if it waits for its home. The caller holds pool.mu.
+func (w *waiter) choose(free []*slot, now time.Time) *slot {
+	switch {
+	case w.needsConnected:
+		if i := slices.IndexFunc(free, (*slot).isConnected); i >= 0 {
+			return free[i]
+		}
+		return nil
+	case slices.Contains(free, w.home):
+		return w.home
+	case w.home != nil && now.Sub(w.home.takenAt) < slowAfter:
+		return nil
 	}
-	return slices.IndexFunc(p.waiters, func(w *waiter) bool { return w.home != nil && w.home.isSlow() })
+	return free[0] // so that the last slots stay idle, and close their connections if they are not needed
+}
+
+// timeUntilSlow returns the time until another running statement is slow, but at most slowAfter. The caller holds p.mu.
+func (p *pool) timeUntilSlow(now time.Time) time.Duration {
+	wait := slowAfter
+	for _, s := range p.slots {
+		if age := now.Sub(s.takenAt); age < slowAfter {
+			wait = min(wait, slowAfter-age)
+		}
+	}
+	return wait
 }
 
 // hasConnection reports whether any slot is connected.
@@ -178,6 +243,7 @@ func (p *pool) reset() {
 
 // close closes all connections, within closeTimeout.
 func (p *pool) close() {
+	p.recheck.Stop()
 	var closing sync.WaitGroup
 	for _, s := range p.slots {
 		closing.Go(func() { ClosePool(s.conn) })

@@ -24,7 +24,7 @@ func addOutboxes(p *pool) {
 
 // occupy keeps the connection of home in use until the test ends, like a slow statement.
 func occupy(t *testing.T, p *pool, home *slot) {
-	s, err := p.take(t.Context(), wish{home: home})
+	s, err := p.take(t.Context(), slotRequest{home: home})
 	check(t, err)
 	t.Cleanup(func() { p.release(s) })
 }
@@ -33,7 +33,7 @@ func occupy(t *testing.T, p *pool, home *slot) {
 func backendOf(t *testing.T, s *Scanner) (pid int, isPrepared bool) {
 	t.Helper()
 	const query = "select pg_backend_pid(), exists (select from pg_prepared_statements where statement like '%pg_backend_pid%')"
-	check(t, s.query(t.Context(), query, nil, func(rows pgx.Rows) error {
+	check(t, s.query(kindEvents)(t.Context(), query, nil, func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&pid, &isPrepared}, func() error { return nil })
 		return err
 	}))
@@ -148,7 +148,7 @@ func TestStatementWaitsForItsHomeBehindQuickOnes(t *testing.T) {
 		var statements sync.WaitGroup
 		for range 10 {
 			statements.Go(func() {
-				s, err := p.take(t.Context(), wish{home: home})
+				s, err := p.take(t.Context(), slotRequest{home: home})
 				if err != nil || s != home {
 					t.Errorf("a statement has not got its home: %v", err)
 					return
@@ -163,33 +163,35 @@ func TestStatementWaitsForItsHomeBehindQuickOnes(t *testing.T) {
 
 func TestWhoGetsAConnectionThatBecomesFree(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, p *pool) {
-		for range MinConns - 1 {
-			occupy(t, p, nil)
-		}
-		last, err := p.take(t.Context(), wish{})
+		occupyAll(t, p, kindScan)
+		occupyAll(t, p, kindPrune)
+		occupy(t, p, nil)
+		last, err := p.take(t.Context(), slotRequest{})
 		check(t, err)
 
 		var served []string
 		var statements sync.WaitGroup
-		arrive := func(name string, home *slot, timeout time.Duration) {
+		arrive := func(name string, request slotRequest, timeout time.Duration) {
 			statements.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
-				if s, err := p.take(ctx, wish{home: home}); err == nil {
+				if s, err := p.take(ctx, request); err == nil {
 					served = append(served, name)
 					p.release(s)
 				}
 			})
-			time.Sleep(time.Second)
+			time.Sleep(time.Millisecond)
 		}
-		arrive("given up", last, time.Second)
-		arrive("first guest", p.slots[spareSlots], time.Hour)
-		arrive("second guest", p.slots[spareSlots], time.Hour)
-		arrive("without a home", nil, time.Hour)
-		arrive("at home", last, time.Hour)
+		arrive("given up", slotRequest{home: last}, time.Millisecond)
+		arrive("away, and waiting for long", slotRequest{home: p.slots[spareSlots]}, time.Hour)
+		time.Sleep(awayPenalty)
+		arrive("away", slotRequest{home: p.slots[spareSlots]}, time.Hour)
+		arrive("at home", slotRequest{home: last}, time.Hour)
+		arrive("of another kind", slotRequest{kind: kindHeartbeat}, time.Hour)
 		p.release(last)
 		statements.Wait()
-		if want := []string{"without a home", "at home", "first guest", "second guest"}; !slices.Equal(served, want) {
+		want := []string{"of another kind", "away, and waiting for long", "at home", "away"}
+		if !slices.Equal(served, want) {
 			t.Errorf("served %q, want %q", served, want)
 		}
 	})

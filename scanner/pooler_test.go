@@ -26,7 +26,7 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 		t.Errorf("%d of 3 events were published; the pooler was detected: %t", n, s.db.behindPooler.Load())
 	}
 	const known, unknown = "select 1 from outbox.events", "select 2 from outbox.events"
-	if _, err := exec(t.Context(), s.queryOnce, known, nil); err != nil {
+	if _, err := exec(t.Context(), s.queryOnce(kindEvents), known, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := locker.Exec(t.Context(), "begin; lock outbox.events, outbox.schema_version"); err != nil {
@@ -35,7 +35,7 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*statementTimeout)
 	defer cancel()
 	for i, text := range []string{known, known, unknown} {
-		if _, err := exec(ctx, s.queryOnce, text, nil); !isLockTimeout(err) {
+		if _, err := exec(ctx, s.queryOnce(kindEvents), text, nil); !isLockTimeout(err) {
 			t.Errorf("statement %d returns %v", i, err)
 		}
 	}

@@ -28,12 +28,15 @@ type namedArgs = pgx.StrictNamedArgs
 // queryFunc executes the statement text with args, and calls read with the rows.
 type queryFunc = func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error
 
-// query executes a statement that skips locked rows. If the statement fails because another session has locked the whole table, as a
-// migration does, query repeats it until the lock is gone or the time is over. In between, it leaves the connection to other outboxes.
-func (s *Scanner) query(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	return retryWhileLocked(ctx, func() error { return s.queryOnce(ctx, text, args, read) })
+// query returns a function that executes statements of a kind, which skip locked rows. If a statement fails because
+// another session has locked the whole table, as a migration does, the function repeats it until the lock is gone or
+// the time is over. In between, it leaves the connection to other outboxes.
+func (s *Scanner) query(k kind) queryFunc {
+	return func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+		ctx, cancel := withDefaultTimeout(ctx)
+		defer cancel()
+		return retryWhileLocked(ctx, func() error { return s.queryOnce(k)(ctx, text, args, read) })
+	}
 }
 
 func retryWhileLocked(ctx context.Context, query func() error) error {
@@ -48,50 +51,39 @@ func retryWhileLocked(ctx context.Context, query func() error) error {
 	}
 }
 
-// queryOnce executes a statement. It returns an error if the statement has to wait for a lock.
-func (s *Scanner) queryOnce(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	_, err := s.queryTimed(ctx, s.home(), text, args, read)
-	return err
+// queryOnce is like query, but its function returns an error if the statement has to wait for a lock.
+func (s *Scanner) queryOnce(k kind) queryFunc {
+	return func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+		ctx, cancel := withDefaultTimeout(ctx)
+		defer cancel()
+		return s.db.use(ctx, s.slotRequest(k), func(conn *pgx.Conn, isAway bool) error {
+			return s.queryOn(ctx, conn, isAway, text, args, read)
+		})
+	}
 }
 
-// queryUrgently is like queryOnce, but takes the first connection that becomes free. It is for small statements, because each connection may
-// keep their plan.
-func (s *Scanner) queryUrgently(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
-	_, err := s.queryTimed(ctx, nil, text, args, read)
-	return err
+// slotRequest returns the request for a statement of this outbox.
+func (s *Scanner) slotRequest(k kind) slotRequest {
+	if k == kindHeartbeat { // these must not wait for their home, and their plans are small enough for each connection
+		return slotRequest{kind: k}
+	}
+	return slotRequest{kind: k, home: s.db.homeOf(s.opts.Schema)}
 }
 
-// home returns the home of this outbox (see [pool]), or nil.
-func (s *Scanner) home() *slot { return s.db.homeOf(s.opts.Schema) }
-
-// queryTimed is like queryOnce, and also returns how long the statement has used its connection. It prefers that of home, which may be nil.
-func (s *Scanner) queryTimed(ctx context.Context, home *slot, text string, args namedArgs, read func(pgx.Rows) error) (took time.Duration, err error) {
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
+// queryOn executes a statement on conn. If isAway is true, PostgreSQL does not keep its plan.
+func (s *Scanner) queryOn(ctx context.Context, conn *pgx.Conn, isAway bool, text string, args namedArgs, read func(pgx.Rows) error) error {
 	text, values, err := s.bind(ctx, text, args)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	err = s.db.useHome(ctx, home, func(conn *pgx.Conn, isAway bool) error {
-		began := time.Now()
-		defer func() { took = time.Since(began) }()
-		if s.db.behindPooler.Load() {
-			return s.queryBehindPooler(ctx, conn, text, values, read)
-		}
-		if isAway { // PostgreSQL does not keep the plan in this mode
-			values = slices.Insert(values, 0, any(pgx.QueryExecModeDescribeExec))
-		}
-		rows, err := conn.Query(ctx, text, values...)
-		if err != nil {
-			return err
-		}
-		return readAndClose(rows, read)
-	})
-	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
-		s.db.pool.reset()
-		return took, fmt.Errorf("the database is read-only, or a standby: %w", err)
+	if isAway || s.db.behindPooler.Load() {
+		return s.queryUnprepared(ctx, conn, text, values, read)
 	}
-	return took, err
+	rows, err := conn.Query(ctx, text, values...)
+	if err != nil {
+		return err
+	}
+	return readAndClose(rows, read)
 }
 
 // withDefaultTimeout returns a context that ends after statementTimeout, unless ctx has a deadline of its own.

@@ -69,21 +69,21 @@ func (s *Scanner) FindParked(ctx context.Context, cause WaitsFor, after string) 
 // waited for a connection or for a locked table does not count.
 func (s *Scanner) ScanDuration() time.Duration { return time.Duration(s.scanDuration.Load()) }
 
-// querySlowly is like query for a statement of a scan. Such statements together get only half of the connections.
+// querySlowly executes a statement of a scan, like the function of query. The scan's timeout begins only when the
+// statement has a connection, because it may have to wait for the slow scans of other outboxes.
 func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 	ctx, cancel := context.WithTimeout(ctx, maxScanTimeout)
 	defer cancel()
 	return retryWhileLocked(ctx, func() error {
-		if err := s.db.slowConns.Acquire(ctx, 1); err != nil {
+		return s.db.use(ctx, s.slotRequest(kindScan), func(conn *pgx.Conn, isAway bool) error {
+			ctx, cancel := context.WithTimeout(ctx, s.scanTimeout)
+			defer cancel()
+			began := time.Now()
+			err := s.queryOn(ctx, conn, isAway, text, args, read)
+			if !isLockTimeout(err) {
+				s.scanDuration.Add(int64(time.Since(began)))
+			}
 			return err
-		}
-		defer s.db.slowConns.Release(1)
-		ctx, cancel := context.WithTimeout(ctx, s.scanTimeout)
-		defer cancel()
-		took, err := s.queryTimed(ctx, s.home(), text, args, read)
-		if !isLockTimeout(err) {
-			s.scanDuration.Add(int64(took))
-		}
-		return err
+		})
 	})
 }

@@ -35,7 +35,7 @@ type Scanner struct {
 	db         *Database
 
 	numbered     sync.Map // a numberedStatement for the text of each statement that was executed
-	descriptions sync.Map // a *pgconn.StatementDescription for the text of each statement that was executed behind a pooler
+	descriptions sync.Map // a *pgconn.StatementDescription for the text of each statement that was executed unprepared
 
 	source       string        // for event.Event.Source; read for each term, because the outbox may have been replaced
 	claimTimeout time.Duration // of the next claim
@@ -59,13 +59,13 @@ func New(db *Database, opts Options) *Scanner {
 		minScanTimeout: statementTimeout,
 		maxCounted:     20_000,
 	}
-	s.pruner = pruner{query: s.query, statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
+	s.pruner = pruner{query: s.query(kindPrune), statements: statements, retention: opts.Retention, stepSize: maxPruneStep}
 	return s
 }
 
 // SaveReport saves the report in the database. It replaces the last report of this relay.
 func (s *Scanner) SaveReport(ctx context.Context, report event.Report) error {
-	if _, err := exec(ctx, s.query, s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": report}); err != nil {
+	if _, err := exec(ctx, s.query(kindMonitoring), s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": report}); err != nil {
 		return fmt.Errorf("writing a report: %w", err)
 	}
 	return nil

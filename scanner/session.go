@@ -55,7 +55,7 @@ func applySettings(local bool) string {
 // inspectServer is called for each new connection, and applies sessionSettings.
 //
 // Behind a pooler in transaction mode, neither session settings nor prepared statements work. inspectServer recognizes a pooler by
-// comparing the process id that the client got when it connected with that of the server's process. Then queryOnce applies the settings to
+// comparing the process id that the client got when it connected with that of the server's process. Then queryUnprepared applies the settings to
 // each transaction, and this connection is closed, because it prepares statements.
 func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	var isDirect bool
@@ -75,14 +75,14 @@ func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Use calls use with a connection for statements on the outbox, and returns its error. It fails soon if the table is locked.
+// Use calls use with a connection for checks of the outbox, and returns its error. It fails soon if the table is locked.
 func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
-	return s.useTable(ctx, "events", use)
+	return s.useTable(ctx, kindMonitoring, "events", use)
 }
 
 // CheckSchema returns a *sql.SchemaError if this build can't use the schema (see [sql.ReadVersion]).
 func (s *Scanner) CheckSchema(ctx context.Context) error {
-	return s.useTable(ctx, "schema_version", func(conn *pgx.Conn) error {
+	return s.useTable(ctx, kindEvents, "schema_version", func(conn *pgx.Conn) error {
 		_, err := sql.ReadVersion(ctx, conn, s.opts.Schema)
 		return err
 	})
@@ -90,8 +90,8 @@ func (s *Scanner) CheckSchema(ctx context.Context) error {
 
 // useTable is like Use, for statements that would wait if the given table or view is locked. The sessions of a pooler have no lock timeout,
 // so there it first tests the lock, by having a statement parsed.
-func (s *Scanner) useTable(ctx context.Context, table string, use func(*pgx.Conn) error) error {
-	return s.db.useHome(ctx, s.home(), func(conn *pgx.Conn, _ bool) error {
+func (s *Scanner) useTable(ctx context.Context, k kind, table string, use func(*pgx.Conn) error) error {
+	return s.db.use(ctx, s.slotRequest(k), func(conn *pgx.Conn, _ bool) error {
 		if s.db.behindPooler.Load() {
 			if _, err := describe(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, table}.Sanitize()); isLockTimeout(err) || conn.IsClosed() {
 				return err

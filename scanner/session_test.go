@@ -20,7 +20,7 @@ func TestSettingsForOthersDoNotReachAStatement(t *testing.T) {
 		s := table.scannerWith(pooled, defaults())
 		for range 2 {
 			var isolation, timeout, seqscan string
-			err := s.query(t.Context(), query, nil, func(rows pgx.Rows) error {
+			err := s.query(kindEvents)(t.Context(), query, nil, func(rows pgx.Rows) error {
 				_, err := pgx.ForEachRow(rows, []any{&isolation, &timeout, &seqscan}, func() error { return nil })
 				return err
 			})

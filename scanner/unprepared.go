@@ -8,8 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// queryBehindPooler executes a statement. It also applies the session's settings, in the same transaction and the same round trip.
-func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
+// queryUnprepared executes a statement without leaving anything in the session. Except for the first time, that takes
+// one round trip. Behind a pooler it also applies the session's settings, in the same transaction.
+func (s *Scanner) queryUnprepared(ctx context.Context, conn *pgx.Conn, text string, values []any, read func(pgx.Rows) error) (err error) {
 	cached, _ := s.descriptions.Load(text)
 	description, ok := cached.(*pgconn.StatementDescription)
 	if !ok {
@@ -23,12 +24,16 @@ func (s *Scanner) queryBehindPooler(ctx context.Context, conn *pgx.Conn, text st
 		return err
 	}
 	batch := &pgconn.Batch{}
-	batch.ExecParams("set transaction_isolation = 'read committed'", nil, nil, nil, nil) // must be the first statement; set_config can't set this
-	batch.ExecParams(localSettingsSQL, nil, nil, nil, nil)
+	resultIndex := 0
+	if s.db.behindPooler.Load() {
+		batch.ExecParams("set transaction_isolation = 'read committed'", nil, nil, nil, nil) // must be the first statement; set_config can't set this
+		batch.ExecParams(localSettingsSQL, nil, nil, nil, nil)
+		resultIndex = 2
+	}
 	batch.ExecParams(text, params.ParamValues, description.ParamOIDs, params.ParamFormats, params.ResultFormats)
 	results := conn.PgConn().ExecBatch(ctx, batch)
 	for i := 0; results.NextResult(); i++ {
-		if i == 2 {
+		if i == resultIndex {
 			err = readAndClose(pgx.RowsFromResultReader(conn.TypeMap(), results.ResultReader()), read)
 		} else {
 			_, _ = results.ResultReader().Close() // results.Close returns the error
