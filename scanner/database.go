@@ -9,12 +9,17 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // Database is the connection pool that the Scanners of one database share. Any goroutine may call its methods.
 type Database struct {
-	pool *pool
+	pool           *pool
+	readOnlyResets throttle.Throttle // without it, each statement on a read-only database would open a connection
 
 	behindPooler atomic.Bool // whether a pooler in transaction mode is between this process and the server
 	asciiOnly    atomic.Bool // whether to store only ASCII, because the database's encoding lacks some characters of Unicode
@@ -27,10 +32,15 @@ const MinConns = 8
 // cachedStatements is the number of prepared statements that a connection keeps. An active outbox needs about five.
 const cachedStatements = 4096
 
+// interruptDelay is how long a running statement may go on after its context has ended. To interrupt it, pgx closes the
+// connection, and all its plans are lost. Under overload many statements get a connection just before their timeout, so
+// without this delay the relay would reconnect all the time, and become slower still.
+const interruptDelay = 500 * time.Millisecond
+
 // OpenDatabase returns a Database, which connects when it is first used. behindPooler says that a pooler in transaction mode is between relay
 // and server; pgbouncer is also detected automatically. Call Close to close the Database.
 func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, behindPooler bool) (d *Database, err error) {
-	d = &Database{}
+	d = &Database{readOnlyResets: throttle.Throttle{Interval: time.Second}}
 	d.behindPooler.Store(behindPooler)
 	poolConfig = poolConfig.Copy()
 	poolConfig.MaxConns = poolSize(poolConfig, runtime.NumCPU())
@@ -39,6 +49,9 @@ func OpenDatabase(ctx context.Context, poolConfig *pgxpool.Config, behindPooler 
 	}
 	// Do not ping the server before each statement, because that would double the number of round trips.
 	poolConfig.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	poolConfig.ConnConfig.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn(), DeadlineDelay: interruptDelay}
+	}
 	beforeConnect := poolConfig.BeforeConnect
 	poolConfig.BeforeConnect = func(ctx context.Context, connConfig *pgx.ConnConfig) error {
 		if d.behindPooler.Load() { // which does not support prepared statements
@@ -112,10 +125,7 @@ func (d *Database) homeOf(schema string) *slot {
 
 // use is like Use, for any request. isAway is true if the request has a home, but has got another connection.
 func (d *Database) use(ctx context.Context, request slotRequest, use func(conn *pgx.Conn, isAway bool) error) error {
-	slot, conn, err := d.acquire(ctx, request)
-	if isTooManyConnections(err) && d.pool.hasConnection() {
-		slot, conn, err = d.acquire(ctx, slotRequest{kind: request.kind, needsConnected: true})
-	}
+	slot, conn, err := d.pool.acquire(ctx, request)
 	if err != nil {
 		return err
 	}
@@ -127,22 +137,10 @@ func (d *Database) use(ctx context.Context, request slotRequest, use func(conn *
 		d.pool.reset()
 	}
 	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary
-		d.pool.reset()
+		if d.readOnlyResets.Allow() {
+			d.pool.reset()
+		}
 		return fmt.Errorf("the database is read-only, or a standby: %w", err)
 	}
 	return err
-}
-
-// acquire takes a slot and its connection, and connects if necessary. Unless it returns an error, the caller has to release both.
-func (d *Database) acquire(ctx context.Context, request slotRequest) (*slot, *pgxpool.Conn, error) {
-	slot, err := d.pool.take(ctx, request)
-	if err != nil {
-		return nil, nil, err
-	}
-	conn, err := slot.conn.Acquire(ctx)
-	if err != nil {
-		d.pool.release(slot)
-		return nil, nil, err
-	}
-	return slot, conn, nil
 }

@@ -24,6 +24,8 @@ func TestPoolSizeThatEqualsTheNumberOfCPUs(t *testing.T) {
 	}
 }
 
+const countSleeping = "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+
 // Beside an old snapshot a scan can take minutes, and each outbox has one.
 func TestSlowScansLeaveConnectionsForOtherStatements(t *testing.T) {
 	t.Parallel()
@@ -36,11 +38,10 @@ func TestSlowScansLeaveConnectionsForOtherStatements(t *testing.T) {
 	for range 2 * MinConns {
 		scans.Go(func() { _, _ = exec(ctx, s.querySlowly, "select pg_sleep(600)", nil) })
 	}
-	const running = "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
-	stacktest.Eventually(t, "scans are running", func() bool { return one[int](table, running) >= MinConns/2 })
+	stacktest.Eventually(t, "scans are running", func() bool { return one[int](table, countSleeping) >= MinConns/2 })
 	_, err := s.ReadOwner(t.Context())
 	check(t, err)
-	if n := one[int](table, running); n != MinConns/2 {
+	if n := one[int](table, countSleeping); n != MinConns/2 {
 		t.Errorf("%d scans are running, want %d", n, MinConns/2)
 	}
 }

@@ -38,9 +38,6 @@ var errTableLocked = errors.New("another session has locked the table (see pg_lo
 // isLockTimeout reports whether a statement failed because it waited longer than lock_timeout for another session's lock.
 func isLockTimeout(err error) bool { return sql.ErrorCode(err) == "55P03" }
 
-// isTooManyConnections reports whether the server has refused a connection because of its own limit, or that of the role or the database.
-func isTooManyConnections(err error) bool { return sql.ErrorCode(err) == "53300" }
-
 // isReadOnly reports whether the server refuses to write. A standby even refuses to read the table owner, because that is unlogged.
 func isReadOnly(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)

@@ -41,6 +41,9 @@ type pool struct {
 	queues  map[slotRequest][]*waiter // the waiters in the order of their arrival; no queue is empty
 	used    [numKinds]int             // the number of slots that each kind is using
 	recheck *time.Timer               // calls assignFreeSlots when a statement may have become slow
+
+	connectErr  error     // the error of the last attempt to connect; nil if that has succeeded
+	attemptedAt time.Time // when an attempt to connect has last begun or failed; valid while connectErr is set
 }
 
 // slot is the place of one connection.
@@ -53,21 +56,20 @@ type slot struct {
 	servedAt [numKinds]time.Time // when each kind has last taken the slot
 }
 
-func (s *slot) isConnected() bool { return s.conn.Stat().TotalConns() > 0 }
+func (s *slot) isTaken() bool { return !s.takenAt.IsZero() }
 
 // slotRequest describes a statement that needs a slot.
 type slotRequest struct {
 	kind kind
 	home *slot // the slot that it prefers; nil if any will do
-
-	needsConnected bool // whether the slot must be connected, because the server allows no further connection
 }
 
 // waiter is a statement that waits for a slot.
 type waiter struct {
 	slotRequest
 	arrivedAt time.Time
-	got       chan *slot
+	got       chan *slot // receives nil if the server can't be reached
+	err       error      // the reason, set before got receives nil
 }
 
 // newPool returns a pool of config.MaxConns connections, without opening any.
@@ -105,7 +107,8 @@ func (p *pool) home(schema string) *slot {
 	return p.homes[schema]
 }
 
-// take waits for a slot, which the caller has to release. It fails only if ctx is done.
+// take waits for a slot, which the caller has to release. It fails if ctx is done, or if the pool has no
+// connection and may not open one now.
 func (p *pool) take(ctx context.Context, request slotRequest) (*slot, error) {
 	w := &waiter{slotRequest: request, arrivedAt: time.Now(), got: make(chan *slot, 1)}
 	p.mu.Lock()
@@ -114,7 +117,7 @@ func (p *pool) take(ctx context.Context, request slotRequest) (*slot, error) {
 	p.mu.Unlock()
 	select {
 	case s := <-w.got:
-		return s, nil
+		return s, w.err
 	case <-ctx.Done():
 		p.leave(w)
 		return nil, fmt.Errorf("waiting for a free connection to PostgreSQL: %w", ctx.Err())
@@ -126,7 +129,7 @@ func (p *pool) leave(w *waiter) {
 	p.mu.Lock()
 	p.dequeue(w)
 	p.mu.Unlock()
-	if len(w.got) > 0 {
+	if len(w.got) > 0 && w.err == nil {
 		p.release(<-w.got)
 	}
 }
@@ -167,7 +170,12 @@ func (p *pool) freeWhenIdle(s *slot) {
 func (p *pool) assignFreeSlots() {
 	for len(p.queues) > 0 {
 		now := time.Now()
-		w, s := p.nextWaiter(now)
+		usable := p.usableSlots(now)
+		if len(usable) == 0 {
+			p.failWaiters()
+			return
+		}
+		w, s := p.nextWaiter(slices.DeleteFunc(usable, (*slot).isTaken), now)
 		if w == nil {
 			p.recheck.Reset(p.timeUntilSlow(now))
 			return
@@ -175,13 +183,15 @@ func (p *pool) assignFreeSlots() {
 		p.dequeue(w)
 		s.takenAt, s.takenBy, s.servedAt[w.kind] = now, w.kind, now
 		p.used[w.kind]++
+		if p.connectErr != nil && !s.isConnected() {
+			p.attemptedAt = now
+		}
 		w.got <- s
 	}
 }
 
 // nextWaiter returns the waiter that goes next and its slot, or nil if all have to wait. The caller holds p.mu.
-func (p *pool) nextWaiter(now time.Time) (next *waiter, nextSlot *slot) {
-	free := slices.DeleteFunc(slices.Clone(p.slots), func(s *slot) bool { return !s.takenAt.IsZero() })
+func (p *pool) nextWaiter(free []*slot, now time.Time) (next *waiter, nextSlot *slot) {
 	var nextPriority float64
 	var nextArrival time.Time
 	for _, queue := range p.queues {
@@ -207,14 +217,9 @@ func (p *pool) nextWaiter(now time.Time) (next *waiter, nextSlot *slot) {
 // choose returns the free slot that w would take, or nil if it waits for its home. The caller holds pool.mu.
 func (w *waiter) choose(free []*slot, now time.Time) *slot {
 	switch {
-	case w.needsConnected:
-		if i := slices.IndexFunc(free, (*slot).isConnected); i >= 0 {
-			return free[i]
-		}
-		return nil
 	case slices.Contains(free, w.home):
 		return w.home
-	case w.home != nil && now.Sub(w.home.takenAt) < slowAfter:
+	case w.home != nil && w.home.isTaken() && now.Sub(w.home.takenAt) < slowAfter:
 		return nil
 	}
 	return free[0] // so that the last slots stay idle, and close their connections if they are not needed
@@ -230,9 +235,6 @@ func (p *pool) timeUntilSlow(now time.Time) time.Duration {
 	}
 	return wait
 }
-
-// hasConnection reports whether any slot is connected.
-func (p *pool) hasConnection() bool { return slices.ContainsFunc(p.slots, (*slot).isConnected) }
 
 // reset replaces all connections. Those in use are closed when their statements have ended.
 func (p *pool) reset() {

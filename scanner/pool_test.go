@@ -65,16 +65,7 @@ func TestOneOfManyOutboxesKeepsItsPlansOnOneConnection(t *testing.T) {
 
 func TestOutboxWhoseHomeCannotConnectUsesAnotherConnection(t *testing.T) {
 	t.Parallel()
-	table := newTable(t)
-	role := one[string](table, "select quote_ident(current_database() || '_limited')")
-	table.exec("create role " + role + " login password 'secret' connection limit 1")
-	t.Cleanup(func() { _, _ = table.pool.Exec(context.Background(), "drop role "+role) })
-	config := table.pool.Config()
-	config.ConnConfig.User = one[string](table, "select current_database() || '_limited'")
-	config.ConnConfig.Password = "secret"
-	db, err := OpenDatabase(t.Context(), config, false)
-	check(t, err)
-	defer db.Close()
+	db, _, _ := openWithLimit(t, newTable(t), 1)
 	s := New(db, defaults())
 
 	addOutboxes(db.pool)

@@ -38,7 +38,7 @@ func TestTimeoutOfAScanGrowsUntilItSuffices(t *testing.T) {
 	table := newTable(t)
 	o := table.own()
 	table.exec(`alter table outbox.pauses rename to old_pauses;
-		create view outbox.pauses as select '' as event_type from pg_sleep(0.5)`)
+		create view outbox.pauses as select '' as event_type from pg_sleep(1.5)`)
 	o.minScanTimeout = 100 * time.Millisecond
 	_, err := o.Scan(t.Context(), &o.request.CommonArgs)
 	if !errors.Is(err, context.DeadlineExceeded) {
