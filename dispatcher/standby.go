@@ -10,8 +10,12 @@ import (
 	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
-// answerTimeout is how long a standby waits for a heartbeat after it has asked for one.
-const answerTimeout = ownerTimeout / 2
+const (
+	// answerTimeout is how long a standby waits for a heartbeat after it has asked for one.
+	answerTimeout = ownerTimeout / 2
+	// slowLookFactor times the duration of a slow look is the extra time that the owner gets (see extraTime).
+	slowLookFactor = 4
+)
 
 // standby is the state of a relay that waits for the outbox. docs/ownership.md explains when it takes over.
 type standby struct {
@@ -102,9 +106,23 @@ func (s *standby) isFree() bool { return s.owner.Term == 0 || s.owner.Term.IsOfS
 
 // mayTakeOver reports whether the outbox was free at the time of a look, or its owner has to be replaced.
 func (s *standby) mayTakeOver(lookedAt time.Time) bool {
-	hasExpired := s.owner.ValidForSeconds < 0
-	isUnanswered := !s.askedAt.IsZero() && lookedAt.Sub(s.askedAt) >= answerTimeout && lookedAt.Sub(s.expectedSince) >= ownerTimeout
+	extra := extraTime(time.Since(lookedAt))
+	hasExpired := s.owner.ValidForSeconds < -extra.Seconds()
+	isUnanswered := !s.askedAt.IsZero() && lookedAt.Sub(s.askedAt) >= answerTimeout+extra &&
+		lookedAt.Sub(s.expectedSince) >= ownerTimeout
 	return s.isFree() || hasExpired || isUnanswered
+}
+
+// extraTime returns how much later than usual the owner's heartbeat may come, if the standby's look took so long.
+//
+// Looks and heartbeats wait in the same queue for a connection. So after a slow look, this relay's own heartbeats would
+// be late, too. Without extra time, two overloaded relays would take outboxes from each other again and again, and the
+// statements of these takeovers would keep them overloaded.
+func extraTime(lookTook time.Duration) time.Duration {
+	if lookTook < heartbeatInterval {
+		return 0
+	}
+	return slowLookFactor * lookTook
 }
 
 // takeOver tries to replace the owner, which may be this relay in its last term, or none.

@@ -320,3 +320,16 @@ func TestLossOfTheOutboxDuringAnOutageIsLogged(t *testing.T) {
 		}
 	})
 }
+
+// Each heartbeat of these relays comes too late. But one that has died is still replaced in the end.
+func TestOverloadedRelaysDoNotTakeTheOutboxFromEachOther(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		owner, standby := s.start("owner"), s.start("standby")
+		owner.setFault(slow(5 * time.Second))
+		standby.setFault(slow(2 * time.Second))
+		s.trickle("test", 700*time.Millisecond, 5*time.Minute)
+		s.wantOwners("owner")
+		owner.setFault(failing())
+		s.wantPublishedAfter(30 * time.Second)
+	})
+}
