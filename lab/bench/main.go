@@ -37,6 +37,7 @@ var scenarios = []scenario{
 	{"idle", idle},
 	{"commits", commits},
 	{"overload", overload},
+	{"recovery", recovery},
 	{"disk", disk},
 	{"day", day},
 	{"tenants", tenants},
@@ -47,6 +48,7 @@ var scenarios = []scenario{
 // scenarioParts has the names of the parts that -run can select, by scenario.
 var scenarioParts = map[string][]string{
 	"calm": calmParts(), "commits": commitsParts, "day": dayParts(), "tenants": tenantsParts, "compare": compareParts(),
+	"recovery": recoveryParts(),
 }
 
 const defaultDuration = 30 * time.Second

@@ -28,17 +28,13 @@ func overload(ctx context.Context, b *bench) error {
 			return err
 		}
 		time.Sleep(time.Second) // until it stands by
-		return errors.Join(f.reportOverload(ctx, length, standby), standby.stop())
+		err = b.besideBusyProcesses(func() error { return f.reportOverload(ctx, length, standby) })
+		return errors.Join(err, standby.stop())
 	})
 }
 
-// reportOverload writes events beside busy processes, which run until all events have arrived.
-func (f *flow) reportOverload(ctx context.Context, length time.Duration, standby *relayProcess) error {
-	b := f.sandbox.bench
-	countOwners := func() int {
-		return strings.Count(fmt.Sprint(f.running.(*relayProcess).Log(), standby.Log()), "this relay owns the outbox")
-	}
-	ownersBefore := countOwners()
+// besideBusyProcesses calls measure while other processes use up the CPU.
+func (b *bench) besideBusyProcesses(measure func() error) error {
 	for range busyProcessesPerCPU * runtime.NumCPU() {
 		busy, err := child.Start(exec.Command("sh", "-c", "while :; do :; done"), "busy loop", filepath.Join(b.dir, "busy.log"), func(error) {})
 		if err != nil {
@@ -46,6 +42,16 @@ func (f *flow) reportOverload(ctx context.Context, length time.Duration, standby
 		}
 		defer busy.Kill()
 	}
+	return measure()
+}
+
+// reportOverload writes events, and waits until all have arrived.
+func (f *flow) reportOverload(ctx context.Context, length time.Duration, standby *relayProcess) error {
+	b := f.sandbox.bench
+	countOwners := func() int {
+		return strings.Count(fmt.Sprint(f.running.(*relayProcess).Log(), standby.Log()), "this relay owns the outbox")
+	}
+	ownersBefore := countOwners()
 	inserted, err := f.sandbox.writeStream(ctx, overloadEvents, liveType, length)
 	if err != nil {
 		return err
