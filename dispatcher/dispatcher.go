@@ -75,7 +75,7 @@ type Listener interface {
 	RoundTrip() (roundTrip time.Duration, connected bool)
 }
 
-// Options configure a Dispatcher. All but Trace and AddToReport are required.
+// Options configure a Dispatcher. All but IntervalStart, Trace and AddToReport are required.
 type Options struct {
 	ScanInterval time.Duration // time between two scans
 	BatchSize    int           // maximum number of events in one claim
@@ -84,6 +84,10 @@ type Options struct {
 	Budget       *Budget
 	Logger       *slog.Logger
 	Metrics      *Metrics
+
+	// IntervalStart is a time, past or future, at which a scan interval begins. The default is the call of New. Outboxes
+	// with different values do not run their regular statements at the same moment, even if their terms begin together.
+	IntervalStart time.Time
 
 	// CheckSetup is called at the start of each term, and when the scan has found events without a notification. It must not block.
 	CheckSetup func()
@@ -127,6 +131,9 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Dispatche
 	if listener == nil {
 		listener = noListener{}
 	}
+	if opts.IntervalStart.IsZero() {
+		opts.IntervalStart = time.Now()
+	}
 	d := &Dispatcher{
 		opts:            opts,
 		table:           table,
@@ -144,6 +151,21 @@ func New(opts Options, table Table, broker Broker, listener Listener) *Dispatche
 
 // ScanInterval returns the current scan interval.
 func (d *Dispatcher) ScanInterval() time.Duration { return time.Duration(d.scanInterval.Load()) }
+
+// restOfInterval returns the time from at until the next scan interval begins. It is positive.
+func (d *Dispatcher) restOfInterval(at time.Time) time.Duration {
+	interval := d.ScanInterval()
+	rest := d.opts.IntervalStart.Sub(at) % interval
+	if rest <= 0 {
+		rest += interval
+	}
+	return rest
+}
+
+// firstWait returns the time until the first report or pruning, which many outboxes should not do at the same moment.
+func (d *Dispatcher) firstWait() time.Duration {
+	return time.Second + max(time.Until(d.opts.IntervalStart), 0)
+}
 
 // SetScanInterval changes the scan interval while the relay runs.
 func (d *Dispatcher) SetScanInterval(interval time.Duration) {

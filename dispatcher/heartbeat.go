@@ -78,8 +78,11 @@ func (d *Dispatcher) planHeartbeat(h *heartbeat) (interval, validFor time.Durati
 	case isFailing || h.isBusy.Load():
 		return heartbeatInterval, ownerTimeout
 	}
-	interval = max(d.ScanInterval(), heartbeatInterval)
-	return interval, interval + ownerTimeout
+	// An idle owner writes each heartbeat a heartbeatInterval after a scan, so that one connection is enough for both.
+	interval = max(d.restOfInterval(time.Now().Add(-heartbeatInterval)), heartbeatInterval)
+	// It is valid for a whole scan interval even if the next one comes sooner. Otherwise two heartbeats could expire at
+	// the same time, and a standby would take the second for the first.
+	return interval, max(d.ScanInterval(), heartbeatInterval) + ownerTimeout
 }
 
 // validityWhileFailing returns for how long the heartbeat of an owner is valid whose statements may be failing. That is ownerTimeout, but

@@ -13,7 +13,7 @@ import (
 // prune deletes old events until ctx is done.
 func (d *Dispatcher) prune(ctx context.Context) {
 	refusalLog := throttle.Throttle{Interval: time.Hour}
-	for wait := time.Second; chans.Sleep(ctx, wait, nil); {
+	for wait := d.firstWait(); chans.Sleep(ctx, wait, nil); {
 		var pruned scanner.PruneResult
 		var err error
 		if pruned, wait, err = d.table.Prune(ctx); err != nil && ctx.Err() == nil {

@@ -25,7 +25,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
 	var saved event.Report
 	var savedAt time.Time
-	for wait := time.Second; chans.Sleep(ctx, wait, d.reportNow); {
+	for wait := d.firstWait(); chans.Sleep(ctx, wait, d.reportNow); {
 		d.eventLog.Flush()
 		report := d.Report()
 		wait = min(max(event.ToDuration(report.PeriodSeconds), time.Second), reportInterval)

@@ -48,7 +48,7 @@ func (t *term) startScan() {
 	s := &t.scans
 	isDue := !t.now.Before(s.nextAt)
 	if isDue {
-		s.nextAt = t.now.Add(t.ScanInterval())
+		s.nextAt = t.now.Add(t.restOfInterval(t.now))
 	}
 	isWanted := s.isRequested || isDue && !t.now.Before(s.pausedUntil)
 	switch {

@@ -68,3 +68,20 @@ func TestScanWaitsWhileManyKeysAreToBeSearched(t *testing.T) {
 		t.Error("the scan can't go on after a search")
 	}
 }
+
+// After a start or a takeover the terms of many outboxes begin together. Their regular statements must not.
+func TestRegularStatementsFollowTheStartOfTheInterval(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		intervalStart := time.Now().Add(20 * time.Second)
+		staggered := func(s *settings) { s.ScanInterval, s.IntervalStart = time.Minute, intervalStart }
+		owner, standby := s.start("owner", staggered), s.start("standby", staggered)
+		time.Sleep(time.Until(intervalStart) + time.Minute - time.Second)
+		var ofStandby map[string]int
+		ofOwner := owner.statementsDuring(func() {
+			ofStandby = standby.statementsDuring(func() { time.Sleep(2 * time.Second) })
+		})
+		if ofOwner["scan"] != 1 || ofOwner["heartbeat"] != 1 || ofStandby["read owner"] == 0 {
+			t.Errorf("the owner has run %v, and the standby %v", ofOwner, ofStandby)
+		}
+	})
+}

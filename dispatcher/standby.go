@@ -184,7 +184,7 @@ func (d *Dispatcher) logLoss(ctx context.Context) {
 
 // awaitNextLook waits until the standby has to look at the owner again.
 func (s *standby) awaitNextLook(ctx context.Context) {
-	wait := min(event.ToDuration(s.owner.ValidForSeconds), s.ScanInterval())
+	wait := min(event.ToDuration(s.owner.ValidForSeconds), s.restOfInterval(time.Now()))
 	notified := s.listener.Notified()
 	if s.expectsHeartbeat() || wait <= 0 {
 		wait = heartbeatInterval

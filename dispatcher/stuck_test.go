@@ -65,7 +65,8 @@ func TestStuckEventsHaveALineEachMinuteAndOneAtTheEnd(t *testing.T) {
 		s.setStuck(&scanner.DeadEvents{Events: 1}, &scanner.HeldKeys{Keys: 1, Waiting: 1}, "paused")
 		r := s.start("relay", scanEvery(5*time.Second))
 		s.setStuck(&scanner.DeadEvents{Events: 1}, &scanner.HeldKeys{Keys: 1, Waiting: 71}, "paused")
-		statements := r.statementsDuring(func() { time.Sleep(10 * time.Minute) })
+		// A line comes with the first scan after its minute, so it can be a scan interval late.
+		statements := r.statementsDuring(func() { time.Sleep(10*time.Minute + 5*time.Second) })
 		s.wantLines(11, keysAreHeld, deadWait)
 		s.wantLines(10, "waiting=71", "events are still paused")
 		if statements["count dead"] != 10 || statements["count held"] != 10 {

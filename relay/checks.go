@@ -39,20 +39,23 @@ func newChecks(o *outbox, table *scanner.Scanner) *checks {
 // run checks the version regularly, and the set-up at the start, on request, and until its problems are over. It returns nil when ctx is
 // done, or a *sql.SchemaError if the schema may no longer be used.
 func (c *checks) run(ctx context.Context) error {
+	chans.Sleep(ctx, time.Until(c.outbox.staggeredStart), nil)
 	checkVersion, checkSetup := time.After(c.versionInterval()), time.After(0)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-checkVersion:
-			if err, ok := errors.AsType[*sql.SchemaError](c.use(ctx, c.checkVersion)); ok && !err.IsMissing() {
+			err := c.table.Check(ctx, checkTimeout, c.outbox.checkVersion)
+			if err, ok := errors.AsType[*sql.SchemaError](err); ok && !err.IsMissing() {
 				return err
 			}
 			checkVersion = time.After(c.versionInterval())
 		case <-c.requested:
 			checkSetup = time.After(0)
 		case <-checkSetup:
-			err := c.use(ctx, c.checkSetup)
+			chans.Received(c.requested) // this check answers the request
+			err := c.table.Check(ctx, checkTimeout, c.checkSetup)
 			if err != nil { // the relay's own statements fail, too, and their errors are logged
 				c.outbox.log.Debug("set-up of the database not checked", "error", err)
 			}
@@ -69,21 +72,6 @@ func (c *checks) versionInterval() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return max(checkInterval, time.Duration(len(r.outboxes))*minCheckDistance)
-}
-
-// use calls check with a connection and a timeout.
-func (c *checks) use(ctx context.Context, check func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	return c.table.Use(ctx, func(conn *pgx.Conn) error { return check(ctx, conn) })
-}
-
-func (c *checks) checkVersion(ctx context.Context, conn *pgx.Conn) error {
-	if err := c.outbox.checkMatch(ctx, conn); err != nil {
-		return err
-	}
-	_, err := sql.ReadVersion(ctx, conn, c.outbox.schema)
-	return err
 }
 
 // checkSetup looks for problems, and logs those that have begun or are over.

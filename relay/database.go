@@ -20,8 +20,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/sql"
 )
 
-// staggerInterval is the time between the starts of two outboxes. Their scans keep this distance, so they do not all need a connection at
-// the same moment.
+// staggerInterval is the time between the regular scans, heartbeats, checks or gauges of two outboxes, so that they do
+// not all need a connection at the same moment. Events do not wait for it.
 const staggerInterval = 25 * time.Millisecond
 
 var errSchemaGone = errors.New("the schema was dropped or renamed")
@@ -112,11 +112,14 @@ func (o *outbox) searchSchemas(ctx context.Context) error {
 			}
 		}
 	}
-	var delay time.Duration
+	if e.db.listener != nil && len(schemas) > 0 {
+		e.db.startListening() // before the outboxes, which may take all connections that a limit allows
+	}
+	var offset time.Duration
 	for _, schema := range schemas {
 		if !isRunning[schema] && e.db.entryFor(schema) == e {
-			r.startOutbox(ctx, e, schema, delay)
-			delay += staggerInterval
+			r.startOutbox(ctx, e, schema, offset)
+			offset += staggerInterval
 		}
 	}
 	if o.state().problem != nil || len(schemas) != o.matches {

@@ -33,6 +33,7 @@ type OutboxState struct {
 	IsChecked bool
 
 	problem      error
+	isStarting   bool
 	scanInterval time.Duration
 	table        *tableGauges
 }
@@ -65,7 +66,7 @@ func (r *Relay) Health() Health {
 		} else if !s.Health.Ready {
 			h.NotReady[s.Name] = s.Health.Broker
 		}
-		if errors.Is(s.problem, errStarting) && !r.wasReady.Load() {
+		if s.isStarting && !r.wasReady.Load() {
 			h.Ready = false
 		}
 	}
@@ -83,6 +84,8 @@ func (o *outbox) state() OutboxState {
 			s.problem = cmp.Or(o.dispatcher.DatabaseError(), s.problem)
 		}
 	})
+	// The time is limited, so that a server that does not answer can't keep the whole relay from becoming ready.
+	s.isStarting = errors.Is(s.problem, errNoAnswer) && time.Now().Before(o.staggeredStart)
 	h := &s.Health
 	if s.problem != nil {
 		h.Database = s.problem.Error()

@@ -24,8 +24,8 @@ import (
 // The wait after a failed attempt to reach the database is as long as the outage has lasted, within these limits.
 const minOutageWait, maxOutageWait = 100 * time.Millisecond, 2 * time.Second
 
-// The problems of an outbox before its first attempt, and during it.
-var errStarting, errNoAnswer = errors.New("starting"), errors.New("waiting for an answer")
+// errNoAnswer is the problem of an outbox during its first attempt.
+var errNoAnswer = errors.New("waiting for an answer")
 
 // outbox is a schema that the relay has to serve, whether it can or not, or a pattern by which the relay finds such schemas.
 type outbox struct {
@@ -43,6 +43,7 @@ type outbox struct {
 	matches         int               // of a pattern, the number of schemas at the last search
 	seenProblems    event.Problems    // at the last look of watchProblems
 	startedAt       time.Time
+	staggeredStart  time.Time // the time from which the intervals of its scans and checks are counted
 
 	// Relay.mu guards the following fields.
 	problem    error                  // why no event can be relayed, or why the search for schemas has failed
@@ -52,19 +53,19 @@ type outbox struct {
 	lastingProblems event.Problems // for the report
 }
 
-// startOutbox starts the goroutine that serves a schema or a pattern after a delay. The outbox is visible in Health until that ends.
-func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, delay time.Duration) {
+// startOutbox starts the goroutine that serves a schema or a pattern. The outbox is visible in Health until that ends.
+// offset shifts its regular work (see staggerInterval).
+func (r *Relay) startOutbox(ctx context.Context, e *entry, schema string, offset time.Duration) {
 	name := OutboxName(e.Name, e.Schema, schema)
 	o := &outbox{
 		relay: r, entry: e, name: name, schema: schema, broker: e.publishers.Route(name), log: r.logger("outbox", name),
-		intervalChanged: make(chan struct{}, 1), problem: errStarting, startedAt: time.Now(),
+		intervalChanged: make(chan struct{}, 1), problem: errNoAnswer,
+		startedAt: time.Now(), staggeredStart: time.Now().Add(offset),
 	}
 	ctx, o.stop = context.WithCancelCause(ctx)
 	r.locked(func() { r.outboxes[name] = o })
 	e.db.running.Go(func() error {
 		defer r.locked(func() { delete(r.outboxes, name) })
-		chans.Sleep(ctx, delay, nil)
-		r.locked(func() { o.problem = errNoAnswer })
 		return o.serve(ctx)
 	})
 }
@@ -177,7 +178,7 @@ func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks
 			Unroutable: dispatcher.UnroutablePolicy(e.Unroutable), ContinueAfterDead: e.AfterDead == "continue",
 		},
 		Logger: o.log.With("component", "relay"), Metrics: dispatcher.NewMetrics(metrics, r.histograms),
-		AddToReport: o.addToReport,
+		AddToReport: o.addToReport, IntervalStart: o.staggeredStart,
 	}
 	if r.options.Trace != nil {
 		options.Trace = func(a event.Attempt) string {
@@ -199,28 +200,26 @@ func (o *outbox) suggest(command string) string {
 // checkSchema returns a *sql.SchemaError if the schema is missing, has the wrong version, or must not be used. It adds the cause to other
 // errors.
 func (o *outbox) checkSchema(ctx context.Context, table *scanner.Scanner) error {
-	ctx, cancel := context.WithTimeout(ctx, connection.Timeout)
-	defer cancel()
-	pool := o.entry.db.pool
-	if err := pool.Use(ctx, func(conn *pgx.Conn) error { return o.checkMatch(ctx, conn) }); err != nil {
-		return connection.ExplainError(err)
-	}
-	err := table.CheckSchema(ctx)
-	if err != nil && !isSchemaError(err) {
-		_ = pool.Use(ctx, func(conn *pgx.Conn) error {
-			err = setup.Explain(ctx, conn, o.schema, err)
-			return err
-		})
-	}
-	return err
+	err := table.CheckAtStart(ctx, connection.Timeout, func(ctx context.Context, conn *pgx.Conn) error {
+		err := o.checkVersion(ctx, conn)
+		if err != nil && !isSchemaError(err) {
+			return setup.Explain(ctx, conn, o.schema, err)
+		}
+		return err
+	})
+	return connection.ExplainError(err)
 }
 
-// checkMatch returns a *sql.SchemaError if a pattern has found the schema, but must not serve it.
-func (o *outbox) checkMatch(ctx context.Context, conn *pgx.Conn) error {
-	if !sql.IsPattern(o.entry.Schema) {
-		return nil
+// checkVersion returns a *sql.SchemaError if this build can't use the schema, or if a pattern has found the schema, but
+// must not serve it.
+func (o *outbox) checkVersion(ctx context.Context, conn *pgx.Conn) error {
+	if sql.IsPattern(o.entry.Schema) {
+		if err := sql.CheckMatch(ctx, conn, o.schema); err != nil {
+			return err
+		}
 	}
-	return sql.CheckMatch(ctx, conn, o.schema)
+	_, err := sql.ReadVersion(ctx, conn, o.schema)
+	return err
 }
 
 func isSchemaError(err error) bool {

@@ -2,6 +2,7 @@ package scanner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -102,7 +103,7 @@ func ClosePool(pool *pgxpool.Pool) {
 	}
 }
 
-// Use calls use with a connection, and returns its error. For statements on the tables of an outbox call [Scanner.Use] instead.
+// Use calls use with a connection, and returns its error. For statements on the tables of an outbox call [Scanner.Check] instead.
 //
 // If the connection is lost or gives no answer for long, Use replaces all connections, because each would make another statement fail.
 func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
@@ -133,7 +134,8 @@ func (d *Database) use(ctx context.Context, request slotRequest, use func(conn *
 	defer conn.Release()
 	began := time.Now()
 	err = use(conn.Conn(), request.home != nil && slot != request.home)
-	if conn.Conn().IsClosed() && (ctx.Err() == nil || time.Since(began) > statementTimeout/2) {
+	wasInterrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) // use may have its own timeout
+	if conn.Conn().IsClosed() && (!wasInterrupted || time.Since(began) > statementTimeout/2) {
 		d.pool.reset()
 	}
 	if isReadOnly(err) { // a server that has become a standby keeps its connections, but new ones lead to the primary

@@ -39,10 +39,13 @@ func TestLockedOutboxBehindAPoolerKeepsNoConnection(t *testing.T) {
 			t.Errorf("statement %d returns %v", i, err)
 		}
 	}
-	if err := s.Use(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, known).Scan(nil) }); !isLockTimeout(err) {
-		t.Errorf("Use returns %v", err)
+	readBoth := func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, known+", outbox.schema_version").Scan(nil)
 	}
-	if err := s.CheckSchema(ctx); !isLockTimeout(err) {
-		t.Errorf("CheckSchema returns %v", err)
+	if err := s.Check(ctx, statementTimeout, readBoth); !isLockTimeout(err) {
+		t.Errorf("Check returns %v", err)
+	}
+	if err := s.CheckAtStart(ctx, statementTimeout, readBoth); !isLockTimeout(err) {
+		t.Errorf("CheckAtStart returns %v", err)
 	}
 }

@@ -58,6 +58,8 @@ func applySettings(local bool) string {
 // comparing the process id that the client got when it connected with that of the server's process. Then queryUnprepared applies the settings to
 // each transaction, and this connection is closed, because it prepares statements.
 func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
 	var isDirect bool
 	query := fmt.Sprintf("select is_direct, case when is_direct then pg_catalog.concat(%s) end "+
 		"from (select pg_catalog.pg_backend_pid() operator(pg_catalog.=) %d) s (is_direct)", applySettings(false), conn.PgConn().PID())
@@ -75,29 +77,32 @@ func (d *Database) inspectServer(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Use calls use with a connection for checks of the outbox, and returns its error. It fails soon if the table is locked.
-func (s *Scanner) Use(ctx context.Context, use func(*pgx.Conn) error) error {
-	return s.useTable(ctx, kindMonitoring, "events", use)
+// CheckFunc runs statements that check an outbox. It has to use ctx for them.
+type CheckFunc = func(ctx context.Context, conn *pgx.Conn) error
+
+// Check calls check with a connection, and returns its error. It fails soon if the table events is locked. The timeout
+// begins when there is a connection, because all outboxes may wait for one at the same time.
+func (s *Scanner) Check(ctx context.Context, timeout time.Duration, check CheckFunc) error {
+	return s.checkTable(ctx, kindMonitoring, "events", timeout, check)
 }
 
-// CheckSchema returns a *sql.SchemaError if this build can't use the schema (see [sql.ReadVersion]).
-func (s *Scanner) CheckSchema(ctx context.Context) error {
-	return s.useTable(ctx, kindEvents, "schema_version", func(conn *pgx.Conn) error {
-		_, err := sql.ReadVersion(ctx, conn, s.opts.Schema)
-		return err
-	})
+// CheckAtStart is like Check, for reading the view schema_version before the outbox starts.
+func (s *Scanner) CheckAtStart(ctx context.Context, timeout time.Duration, check CheckFunc) error {
+	return s.checkTable(ctx, kindStart, "schema_version", timeout, check)
 }
 
-// useTable is like Use, for statements that would wait if the given table or view is locked. The sessions of a pooler have no lock timeout,
-// so there it first tests the lock, by having a statement parsed.
-func (s *Scanner) useTable(ctx context.Context, k kind, table string, use func(*pgx.Conn) error) error {
+// checkTable is like Check, for statements that would wait if the given table or view is locked. The sessions of a
+// pooler have no lock timeout, so there it first tests the lock, by having a statement parsed.
+func (s *Scanner) checkTable(ctx context.Context, k kind, table string, timeout time.Duration, check CheckFunc) error {
 	return s.db.use(ctx, s.slotRequest(k), func(conn *pgx.Conn, _ bool) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
 		if s.db.behindPooler.Load() {
 			if _, err := describe(ctx, conn, "table "+pgx.Identifier{s.opts.Schema, table}.Sanitize()); isLockTimeout(err) || conn.IsClosed() {
 				return err
 			}
 		}
-		return use(conn)
+		return check(ctx, conn)
 	})
 }
 

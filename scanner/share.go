@@ -9,6 +9,7 @@ const (
 	kindEvents    kind = iota // claims and marks, and the other statements that the events of an outbox wait for
 	kindHeartbeat             // writing a heartbeat, and reading that of another relay
 	kindListener              // the listener's check for commits, and its pings
+	kindStart                 // the check of a schema before its outbox starts
 	kindScan
 	kindPrune
 	kindMonitoring // reports, gauges, and checks of the set-up
@@ -20,7 +21,7 @@ const (
 // No kind may always go first, because with enough outboxes any kind could use all connections. Heartbeats would even
 // keep them forever: without marks the outboxes stay busy, and busy outboxes write the most heartbeats.
 var shares = [numKinds]int{
-	kindEvents: 4, kindHeartbeat: 2, kindListener: 1, kindScan: 1, kindPrune: 1, kindMonitoring: 1,
+	kindEvents: 4, kindHeartbeat: 2, kindListener: 1, kindStart: 2, kindScan: 1, kindPrune: 1, kindMonitoring: 1,
 }
 
 // mayTake reports whether a kind may take one of so many free slots. A running statement can't be made to give way, so

@@ -81,7 +81,7 @@ func readSchema(ctx context.Context, db Database, schema string) (schemaContents
 // ReadVersion returns the version of a schema in the database, or a *SchemaError if this build can't use it. A newer version is
 // no error unless the schema says so, because relays of two versions run during a rolling upgrade.
 //
-// Call it before any other statement on the schema, because it also checks that the owner is trusted.
+// Call it before any other statement is executed on the schema, because it also checks that the owner is trusted.
 func ReadVersion(ctx context.Context, db Database, schema string) (int32, error) {
 	switch c, err := readSchema(ctx, db, schema); {
 	case err != nil:
