@@ -36,13 +36,16 @@ func hasBacklog(found *scanner.ScanResult) bool {
 func (d *Dispatcher) countBacklogWithoutBroker(ctx context.Context) {
 	for wait := rand.N(time.Minute); chans.Sleep(ctx, wait, nil); {
 		began := time.Now()
-		d.countBacklog(ctx)
+		if d.countBacklog(ctx) {
+			d.outage.end() // no claim would end it
+		}
 		wait = max(time.Minute, min(scanPauseFactor*time.Since(began), maxScanPause))
 	}
 }
 
-// countBacklog counts the events that wait to be published, for the chart of the operations page.
-func (d *Dispatcher) countBacklog(ctx context.Context) {
+// countBacklog counts the events that wait to be published, for the chart of the operations page. It reports
+// whether the statement has succeeded.
+func (d *Dispatcher) countBacklog(ctx context.Context) (ok bool) {
 	events, err := d.table.CountBacklog(ctx)
 	if err != nil { // this only leaves a gap in the chart, and the other statements report the cause
 		d.opts.Logger.Debug("backlog not counted", "error", err)
@@ -50,4 +53,5 @@ func (d *Dispatcher) countBacklog(ctx context.Context) {
 		d.stats.AddBacklog(events)
 		chans.Signal(d.reportNow)
 	}
+	return err == nil
 }

@@ -178,9 +178,13 @@ func (t *term) writeMarks(ctx context.Context, flights []*flight) (unmarked map[
 	for i, f := range flights {
 		marks[i] = &f.mark
 	}
+	otherStatementsFail := t.outage.err() != nil // then a good mark does not show that the outage is over
 	for {
 		unmarked, err := t.table.Mark(ctx, t.id, marks)
 		if err == nil {
+			if !otherStatementsFail {
+				t.outage.end()
+			}
 			return unmarked, true
 		}
 		if !t.outage.wait(ctx, err) {

@@ -20,7 +20,7 @@ const (
 )
 
 // outage logs when statements begin to fail, once a minute while they do, when their error has a new code, and when they work again. Only
-// the goroutine of Run calls wait and end.
+// one goroutine at a time calls wait and end.
 type outage struct {
 	log      *slog.Logger
 	throttle throttle.Throttle

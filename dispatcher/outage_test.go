@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -24,4 +25,39 @@ func TestOutageLogsEachNewCauseOnce(t *testing.T) {
 			t.Errorf("the log has:\n%s", said)
 		}
 	})
+}
+
+// No claim runs while RabbitMQ is not available, so another statement has to end the outage.
+func TestOutageOfTheDatabaseEndsWhileRabbitMQIsAway(t *testing.T) {
+	t.Run("after a mark", func(t *testing.T) {
+		simulate(t, func(s *simulation) {
+			r := s.start("relay")
+			r.broker.delayType(s.t.Context(), "blocked")
+			s.trickle("blocked", time.Second, time.Second)
+			r.setFault(failing("mark"))
+			s.trickle("test", time.Second, time.Second)
+			wantOutageToEndWithoutBroker(s.t, r, time.Second)
+		})
+	})
+	t.Run("after a claim", func(t *testing.T) {
+		simulate(t, func(s *simulation) {
+			r := s.start("relay")
+			r.setFault(failing("claim"))
+			s.trickle("test", time.Second, time.Second)
+			wantOutageToEndWithoutBroker(s.t, r, 70*time.Second)
+		})
+	})
+}
+
+func wantOutageToEndWithoutBroker(t *testing.T, r *simulatedRelay, within time.Duration) {
+	t.Helper()
+	if r.DatabaseError() == nil {
+		t.Fatal("there is no outage")
+	}
+	r.broker.disconnect()
+	r.setFault(nil)
+	time.Sleep(within)
+	if err := r.DatabaseError(); err != nil {
+		t.Errorf("the outage goes on: %v", err)
+	}
 }
