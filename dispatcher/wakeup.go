@@ -122,7 +122,7 @@ func (t *term) planNextPoll(claim *scanner.Claim, newEvents int, lookAhead time.
 	wasWoken := w.reason != "" && w.reason != ReasonScan // a busy loop also claims without a reason
 	if listens && !wasWoken && newEvents > 0 {
 		if w.unnotified == 0 {
-			w.missedAt = t.now.Add(notificationGrace)
+			w.missedAt = time.Now().Add(notificationGrace) // not t.now, because the claim may have taken long
 		}
 		w.unnotified += newEvents
 	}

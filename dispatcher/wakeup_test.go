@@ -177,3 +177,20 @@ func TestRealListenerReportsWritersAndOperators(t *testing.T) {
 		o.await(i+1, "status = 'PUBLISHED'")
 	}
 }
+
+func TestSlowClaimDoesNotMakeANotificationCountAsMissed(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		r := s.start("relay")
+		s.trickle("test", busyTime/2, busyTime/2) // so one more claim follows, without a notification
+		r.setFault(slow(3*time.Second, "claim"))
+		time.Sleep(3 * time.Second)
+		s.insertSilently(1, "test")
+		r.setFault(nil)
+		s.wantPublishedAfter(notificationGrace / 2)
+		s.notifyAsWriter()
+		time.Sleep(time.Minute)
+		if n := value(r.opts.Metrics.MissedNotifications); n > 0 {
+			t.Errorf("%v notifications count as missed", n)
+		}
+	})
+}

@@ -19,8 +19,11 @@ import (
 const (
 	// gaugesMaxAge is the time for which the result of a query is reused, so that frequent scrapes do not cause frequent queries.
 	gaugesMaxAge = 5 * time.Second
-	// gaugesTimeout is the timeout of the query. It is short because a scrape may wait for it.
+	// gaugesTimeout is the timeout of a query that a scrape waits for.
 	gaugesTimeout = 2 * time.Second
+	// backgroundGaugesTimeout is the timeout of the other queries. It is longer, because they wait for each other if the
+	// database is slow, and that is when people need the gauges.
+	backgroundGaugesTimeout = 8 * time.Second
 )
 
 // gaugeHelp describes the metrics that are read at each scrape.
@@ -133,7 +136,7 @@ func newTableGauges(table *scanner.Scanner, log *slog.Logger) *tableGauges {
 // request has the gauges read after a delay. If that is 0, request reads them itself.
 func (t *tableGauges) request(delay time.Duration) {
 	if delay == 0 {
-		t.read(context.Background())
+		t.read(context.Background(), gaugesTimeout)
 		return
 	}
 	select {
@@ -149,19 +152,19 @@ func (t *tableGauges) readOnRequest(ctx context.Context) {
 		case <-ctx.Done():
 		case delay := <-t.requests:
 			chans.Sleep(ctx, delay, nil)
-			t.read(ctx)
+			t.read(ctx, backgroundGaugesTimeout)
 		}
 	}
 }
 
 // read runs the query, unless its last result is younger than gaugesMaxAge.
-func (t *tableGauges) read(ctx context.Context) {
+func (t *tableGauges) read(ctx context.Context, timeout time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if time.Since(t.queriedAt) < gaugesMaxAge {
 		return
 	}
-	queryCtx, cancel := context.WithTimeout(ctx, gaugesTimeout)
+	queryCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	values, err := t.table.ReadGauges(queryCtx)
 	if t.queriedAt = time.Now(); err != nil {
