@@ -47,7 +47,8 @@ type fakeRow struct {
 type fakeSession struct {
 	*fakeTable
 	instance   string
-	shortTries atomic.Int64 // number of claims with TryShort
+	shortTries atomic.Int64  // number of claims with TryShort
+	lookDelay  time.Duration // time from reading the owner until the relay has the result
 
 	// fakeTable.mu guards these fields.
 	fault      faultFunc
@@ -101,6 +102,7 @@ func (s *fakeSession) ReadOwner(ctx context.Context) (owner scanner.Owner, err e
 		owner.ValidForSeconds = time.Until(s.expiresAt).Seconds()
 		return nil
 	})
+	time.Sleep(s.lookDelay)
 	return owner, err
 }
 

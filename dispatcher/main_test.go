@@ -178,6 +178,8 @@ type settings struct {
 
 	afterStatement func()            // if not nil, called before the relay gets the answer to a statement
 	wrapTable      func(Table) Table // if not nil, returns the Table that the relay uses
+
+	lookDelay time.Duration // only in a simulation; see fakeSession
 }
 
 // defaultOptions returns the options of a relay that scans only once, so that a test fails if it needs a scan. Its window has room for 200

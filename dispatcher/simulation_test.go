@@ -63,6 +63,7 @@ func (s *simulation) start(name string, changes ...func(*settings)) *simulatedRe
 	for _, change := range changes {
 		change(&config)
 	}
+	r.session.lookDelay = config.lookDelay
 	r.Dispatcher = New(config.Options, r.session, r.broker, config.listener)
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
