@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/internal/stack"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
 	"github.com/outbox-relay/outbox-relay/relay"
@@ -20,6 +22,16 @@ import (
 type statementLog struct {
 	mu    sync.Mutex
 	texts []string
+}
+
+// observe makes the connections of config add their statements to the log.
+func (l *statementLog) observe(config *pgx.ConnConfig) {
+	dial := config.DialFunc
+	config.TLSConfig, config.Fallbacks = nil, nil
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		socket, err := dial(ctx, network, address)
+		return &loggedConn{socket, l, map[string]string{}}, err
+	}
 }
 
 func (l *statementLog) add(text string) {
@@ -75,13 +87,7 @@ func TestIdleRelayRunsTwoStatementsAScanAndSavesNoReport(t *testing.T) {
 			t.Cleanup(c.close) // the server is its own, because open transactions of other tests would keep the relay awake
 			config := c.config()
 			config.Wake, config.ScanInterval = wake, time.Second
-			conn := config.Database.ConnConfig
-			dial := conn.DialFunc
-			conn.TLSConfig, conn.Fallbacks = nil, nil
-			conn.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-				socket, err := dial(ctx, network, address)
-				return &loggedConn{socket, &log, map[string]string{}}, err
-			}
+			log.observe(config.Database.ConnConfig)
 			start(t, newRelay(t, relay.Options{}, config))
 			c.enqueue("outbox")
 			stacktest.Await(t, c.messages, "the event")
