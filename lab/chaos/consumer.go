@@ -73,7 +73,11 @@ func (c *consumer) run(ctx context.Context, amqpURLs []string, logfile string) e
 		return err
 	}
 	defer c.link.Close()
-	pool, err := pgxpool.New(ctx, c.outbox.databaseURL)
+	databaseURL := c.outbox.databaseURL
+	if c.outbox.isQuiet {
+		databaseURL += "&pool_max_conns=1" // because the server allows only 200 connections
+	}
+	pool, err := pgxpool.New(ctx, databaseURL)
 	if err != nil {
 		return err
 	}

@@ -79,13 +79,18 @@ type faultDeck struct {
 func (d *faultDeck) next() []fault {
 	together := []fault{d.take()}
 	if d.random.IntN(2) == 0 {
-		if second := d.take(); second.target != together[0].target {
+		if second := d.take(); second.canJoin(together[0]) {
 			together = append(together, second)
 		} else {
 			d.remaining = append(d.remaining, second)
 		}
 	}
 	return together
+}
+
+// canJoin reports whether the two faults may happen at the same time.
+func (f fault) canJoin(other fault) bool {
+	return f.target != other.target && f.target != everything && other.target != everything
 }
 
 func (d *faultDeck) take() fault {
@@ -104,6 +109,9 @@ func (o *options) faults() []fault {
 	if o.cluster {
 		all = append(all, clusterFaults...)
 	}
+	if o.quiet > 0 {
+		all = append(all, slowFaults...)
+	}
 	return slices.DeleteFunc(all, func(f fault) bool { return !strings.Contains(f.kind, o.only) })
 }
 
@@ -121,7 +129,7 @@ func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episo
 			if i > 0 {
 				_ = kit.Sleep(ctx, randomUpTo(r, 2*time.Second))
 			}
-			errs[i] = f.injectInto(ctx, w, r, hit)
+			errs[i] = f.injectInto(ctx, w, r, hit, len(together) == 1)
 		})
 	}
 	over.Wait()
@@ -130,8 +138,11 @@ func (w *harness) inject(ctx context.Context, together []fault, n uint64) (episo
 }
 
 // injectInto runs the fault, and records in hit what it has hit.
-func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, hit *impact) error {
-	o, name := pick(r, w.outboxes), f.kind
+func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, hit *impact, isAlone bool) error {
+	o, name := pick(r, w.outboxes[:w.o.outboxes]), f.kind // not a quiet one, where a fault would hit few events
+	if f.kind == databaseSlow {
+		o = w.outboxes[0]
+	}
 	if f.target == database || f.target == databaseLinks || f.target == pauses {
 		name += fmt.Sprintf(" (%s, server %d)", o.name, o.server+1)
 	}
@@ -139,7 +150,7 @@ func (f fault) injectInto(ctx context.Context, w *harness, r *rand.Rand, hit *im
 	hit.outboxes = w.outboxesHitBy(f, o)
 	logf := func(format string, args ...any) { w.logf(name+": "+format, args...) }
 	defer logf("over")
-	if err := f.inject(ctx, &faultEnv{harness: w, outbox: o, impact: hit, logf: logf}, r); err != nil {
+	if err := f.inject(ctx, &faultEnv{harness: w, outbox: o, impact: hit, isAlone: isAlone, logf: logf}, r); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil

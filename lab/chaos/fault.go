@@ -32,14 +32,16 @@ const (
 	brokerLinks
 	databaseLinks
 	pauses
+	everything // no other fault happens at the same time
 )
 
 // faultEnv is what a fault can use to do its work.
 type faultEnv struct {
 	*harness
-	outbox *outbox // for faults of one table, one vhost or one PostgreSQL server
-	impact *impact
-	logf   func(format string, args ...any) // writes a line about this fault to the timeline
+	outbox  *outbox // for faults of one table, one vhost or one PostgreSQL server
+	impact  *impact
+	isAlone bool                             // whether the episode has no other fault
+	logf    func(format string, args ...any) // writes a line about this fault to the timeline
 }
 
 // hits records that the fault is about to stop, kill or freeze the slot's relay.

@@ -22,6 +22,8 @@ type ledger struct {
 	events       []entry          // by event number; the first is not used
 	waiting      map[int]struct{} // numbers of events that were committed, but not received
 
+	lastArrival map[*outbox]time.Time // latest first delivery of an event
+
 	received    int      // number of deliveries of known events
 	redelivered int      // deliveries that RabbitMQ had marked as redelivered
 	duplicates  int      // deliveries of events that were already in the inbox
@@ -54,7 +56,7 @@ const (
 func (s state) String() string { return [...]string{"unknown", "committed", "rolled back"}[s] }
 
 func newLedger() *ledger {
-	return &ledger{events: make([]entry, 1), waiting: map[int]struct{}{}}
+	return &ledger{events: make([]entry, 1), waiting: map[int]struct{}{}, lastArrival: map[*outbox]time.Time{}}
 }
 
 // reserve reserves n consecutive event numbers for an outbox, and returns the first.
@@ -142,6 +144,7 @@ func (l *ledger) deliver(d delivery, outcome inbox.Outcome) {
 	}
 	if e.deliveries == 1 {
 		e.first, e.id = e.last, d.id
+		l.lastArrival[e.outbox] = e.first
 		delete(l.waiting, d.number)
 		return
 	}
@@ -184,6 +187,21 @@ func (l *ledger) oldest() (age time.Duration, number int) {
 		}
 	}
 	return age, number
+}
+
+// longestGap returns the outbox that has had due events for the longest time without delivering any, and that time.
+// It returns 0 and nil if no event is due.
+func (l *ledger) longestGap() (gap time.Duration, o *outbox) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	for n := range l.waiting {
+		e := &l.events[n]
+		if g := min(now.Sub(e.due), now.Sub(l.lastArrival[e.outbox])); g > gap {
+			gap, o = g, e.outbox
+		}
+	}
+	return gap, o
 }
 
 // isOverloaded reports whether the writers have to pause.

@@ -1,6 +1,7 @@
 // Command chaos injects random faults into relays and their servers, and then compares the committed events with the consumed ones.
 //
-//	chaos [-seed N] [-duration 10m] [-relays 4] [-outboxes 4] [-cluster=false] [-quorum] [-only TEXT] [-keep] [-verbose]
+//	chaos [-seed N] [-duration 10m] [-relays 4] [-outboxes 4] [-quiet-outboxes 38] [-cluster=false] [-quorum]
+//	      [-only TEXT] [-keep] [-verbose]
 //
 // It builds the relay, and starts its own PostgreSQL and RabbitMQ. Writers commit numbered events, and consumers apply each event once,
 // while one or two faults happen at a time. At the end everything runs until all events are published. See docs/chaos.md for the faults and
@@ -31,13 +32,18 @@ func start() int {
 	flag.DurationVar(&o.duration, "duration", 10*time.Minute, "how long to inject faults")
 	flag.IntVar(&o.relays, "relays", 4, "maximum number of relays at the same time, at least 2")
 	flag.IntVar(&o.outboxes, "outboxes", 4, "number of outboxes; more than one are spread over two PostgreSQL servers")
+	flag.IntVar(&o.quiet, "quiet-outboxes", 38,
+		"number of additional outboxes with few events on the first server; ignored with -outboxes 1")
 	flag.BoolVar(&o.cluster, "cluster", true, "three RabbitMQ nodes and a quorum queue, not one node")
 	flag.BoolVar(&o.quorum, "quorum", false, "consume from a quorum queue instead of a classic one")
 	flag.StringVar(&o.only, "only", "", "only faults whose names contain this `text`")
 	flag.BoolVar(&o.keep, "keep", false, "keep the logs, also if all checks succeeded")
 	flag.BoolVar(&o.verbose, "verbose", false, "print each fault when it happens")
 	flag.Parse()
-	if flag.NArg() > 0 || o.relays < 2 || o.outboxes < 1 || o.duration <= 0 || len(o.faults()) == 0 {
+	if o.outboxes == 1 {
+		o.quiet = 0
+	}
+	if flag.NArg() > 0 || o.relays < 2 || o.outboxes < 1 || o.quiet < 0 || o.duration <= 0 || len(o.faults()) == 0 {
 		flag.Usage()
 		return 2
 	}

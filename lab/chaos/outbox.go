@@ -17,22 +17,30 @@ const patternEntry = "tenants"
 
 // outbox is an outbox with its own queues, writers and consumers.
 type outbox struct {
-	name   string
-	entry  string // name of its entry in the config file, and of its vhost
-	schema string // also contains the tables of the writers and consumers
-	server int    // index in harness.databases
-	quorum bool
+	name    string
+	entry   string // name of its entry in the config file, and of its vhost
+	schema  string // also contains the tables of the writers and consumers
+	server  int    // index in harness.databases
+	quorum  bool
+	isQuiet bool // gets few events, and has only one writer and one consumer
+
+	writeNow chan struct{} // ends the pause of a quiet outbox's writer
 
 	databaseURL, amqpURL string // without proxies; the search_path is the schema
 }
 
 // createOutboxes creates the outboxes, on each PostgreSQL server in turn. The servers have the same names of schemas, as shards do. If there
 // are several outboxes, those of the first server belong to one pattern, and so share a relay's connection to RabbitMQ.
+// The quiet outboxes come last, and all belong to that pattern.
 func (w *harness) createOutboxes(ctx context.Context, program string) error {
-	for i := range w.o.outboxes {
+	for i := range w.o.outboxes + w.o.quiet {
 		o := &outbox{name: "outbox", schema: "outbox", server: i % len(w.databases), quorum: w.o.quorum}
 		if w.o.outboxes > 1 {
 			o.name, o.schema = fmt.Sprint("tenant-", i+1), fmt.Sprint("outbox_", i/len(w.databases)+1)
+		}
+		if i >= w.o.outboxes {
+			o.isQuiet, o.server, o.schema = true, 0, fmt.Sprint("outbox_", i+1)
+			o.writeNow = make(chan struct{})
 		}
 		if o.entry = o.name; w.o.outboxes > 1 && o.server == 0 {
 			o.entry, o.name = patternEntry, patternEntry+"."+o.schema
@@ -70,6 +78,14 @@ func (o *outbox) createVhost(ctx context.Context, broker *stack.Stack) error {
 	}
 	_, err := broker.Rabbitmqctl(ctx, "set_permissions", "-p", o.entry, "guest", ".*", ".*", ".*")
 	return err
+}
+
+// repeatOutboxes returns each quiet outbox once, and each other outbox n times.
+func (w *harness) repeatOutboxes(n int) (repeated []*outbox) {
+	for i := range n * w.o.outboxes {
+		repeated = append(repeated, w.outboxes[i/n])
+	}
+	return append(repeated, w.outboxes[w.o.outboxes:]...)
 }
 
 // outboxesOf returns the outboxes of an entry in the config file.

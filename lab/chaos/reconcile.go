@@ -233,8 +233,11 @@ func (w *harness) checkRelays(ctx context.Context) {
 			w.addFinding("%s says that %v events are in flight", b.relay.Name, inFlight)
 		}
 		// Each open AMQP channel has a goroutine. A connection begins with one channel, and may keep six more. A few others come and go.
-		// An outbox's own connection has up to 20 in all.
-		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline+6*len(w.relayGroup.entries())+20*own+10 {
+		// An outbox's own connection has up to 20 in all. An owner has three more than a standby, which adds up
+		// if the relay has taken over the quiet outboxes.
+		most := w.baseline + 6*len(w.relayGroup.entries()) + 20*own + 10
+		most += 3 * max(m.Sum("outbox_owner")-max(w.baselineOwned, w.o.outboxes), 0)
+		if goroutines := m.Sum("go_goroutines"); goroutines > most {
 			w.addFinding("%s has %v goroutines, a new one %v", b.relay.Name, goroutines, w.baseline)
 		}
 	}

@@ -100,11 +100,13 @@ func (c *relayGroup) entries() (first []*outbox) {
 }
 
 // start starts a new relay in the slot. One relay in four is told, by listen-url, that its database URLs lead to poolers.
-func (c *relayGroup) start(b *slot, r *rand.Rand) (err error) {
+func (c *relayGroup) start(b *slot, r *rand.Rand) error { return c.startRelay(b, r.IntN(4) == 0) }
+
+func (c *relayGroup) startRelay(b *slot, behindPooler bool) (err error) {
 	c.starts++
 	name := fmt.Sprintf("relay-%d.%d", b.number, c.starts)
 	file := filepath.Join(c.dir, name+".yaml")
-	if err := os.WriteFile(file, []byte(c.config(b, r.IntN(4) == 0)), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(c.config(b, behindPooler)), 0o600); err != nil {
 		return err
 	}
 	b.relay, err = child.StartRelay(c.program, c.dir, name, c.died, append([]string{"OUTBOX_CONFIG=" + file}, c.settings...)...)

@@ -23,7 +23,7 @@ func (w *harness) report(s totals, faultsTook time.Duration) {
 		kind = "quorum"
 	}
 	fmt.Fprintf(out, "seed %d, %s of faults, %s queue, 2 to %d relays, outboxes: %d\n\n",
-		w.o.seed, faultsTook.Round(time.Second), kind, w.o.relays, w.o.outboxes)
+		w.o.seed, faultsTook.Round(time.Second), kind, w.o.relays, len(w.outboxes))
 	fmt.Fprintln(out, "fault\ttimes\trecovered after, median\tlongest")
 	times, recoveries := w.byKind()
 	for _, kind := range slices.Sorted(maps.Keys(times)) {

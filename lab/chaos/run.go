@@ -22,6 +22,7 @@ type options struct {
 	duration time.Duration // of the faults; the run takes about a minute longer
 	relays   int           // maximum number of relays at the same time
 	outboxes int           // at least 1
+	quiet    int           // number of additional outboxes with few events; requires outboxes > 1
 	quorum   bool          // use a quorum queue
 	cluster  bool          // start three RabbitMQ nodes; requires quorum
 	only     string        // only faults whose names contain this text
@@ -31,8 +32,8 @@ type options struct {
 }
 
 const (
-	writers        = 4                // of each outbox
-	consumers      = 2                // of each outbox
+	writers        = 4                // of each outbox that is not quiet
+	consumers      = 2                // of each outbox that is not quiet
 	cleanupTimeout = 30 * time.Second // for sessions and connections to disappear
 )
 
@@ -47,10 +48,12 @@ type harness struct {
 	ledger     *ledger
 	began      time.Time
 	timeline   io.Writer
-	baseline   int // highest number of goroutines of a relay at the beginning
 	episodes   []episode
 	impacts    []*impact // one for each fault
 	stoppedAt  time.Time // when the test began to stop the relays at its end
+
+	baseline      int // highest number of goroutines of a relay at the beginning
+	baselineOwned int // number of outboxes that this relay owned then
 
 	mu       sync.Mutex
 	findings []string // failed checks
@@ -135,7 +138,9 @@ func (w *harness) runScenario(ctx, interrupted context.Context, program string) 
 		if err != nil {
 			return err
 		}
-		w.baseline = max(w.baseline, m.Sum("go_goroutines"))
+		if goroutines := m.Sum("go_goroutines"); goroutines > w.baseline {
+			w.baseline, w.baselineOwned = goroutines, m.Sum("outbox_owner")
+		}
 	}
 
 	stopConsumers := w.consume(ctx)
@@ -143,12 +148,11 @@ func (w *harness) runScenario(ctx, interrupted context.Context, program string) 
 	var working sync.WaitGroup
 	writerCtx, stopWriters := context.WithCancel(ctx)
 	defer stopWriters()
-	failed := make([]error, writers*len(w.outboxes))
-	for i := range failed {
-		wr := &writer{
-			outbox: w.outboxes[i/writers], ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(20+i))),
-			maxPause: time.Duration(len(w.outboxes)) * 80 * time.Millisecond, // so that more outboxes do not overload the machine
-		}
+	written := w.repeatOutboxes(writers)
+	failed := make([]error, len(written))
+	for i, o := range written {
+		random := rand.New(rand.NewPCG(w.o.seed, uint64(20+i)))
+		wr := &writer{outbox: o, ledger: w.ledger, random: random, maxPause: w.maxPause(o)}
 		working.Go(func() { failed[i] = wr.run(writerCtx) })
 	}
 	faultsBegan := time.Now()
@@ -174,12 +178,21 @@ func (w *harness) runScenario(ctx, interrupted context.Context, program string) 
 	return nil
 }
 
+// maxPause returns the maximum time between two transactions of a writer. It grows with the number of outboxes, so
+// that more outboxes do not overload the machine.
+func (w *harness) maxPause(o *outbox) time.Duration {
+	if o.isQuiet {
+		return time.Duration(w.o.quiet) * 500 * time.Millisecond // four transactions a second in all of them together
+	}
+	return time.Duration(w.o.outboxes) * 80 * time.Millisecond
+}
+
 // consume starts the consumers, and returns a function that stops them.
 func (w *harness) consume(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var consuming errgroup.Group
-	for i := range consumers * len(w.outboxes) {
-		c := &consumer{outbox: w.outboxes[i/consumers], ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
+	for i, o := range w.repeatOutboxes(consumers) {
+		c := &consumer{outbox: o, ledger: w.ledger, random: rand.New(rand.NewPCG(w.o.seed, uint64(10+i)))}
 		consuming.Go(func() error {
 			return c.run(ctx, w.servers.AMQPURLs(), filepath.Join(w.dir, fmt.Sprintf("consumer-%d.log", i+1)))
 		})

@@ -47,7 +47,7 @@ func (w *harness) outboxesHitBy(f fault, chosen *outbox) []*outbox {
 	switch {
 	case f.target == relays || f.target == pauses || f.kind == queuesFull:
 		return nil
-	case f.target == database || f.target == databaseLinks:
+	case f.target == database || f.target == databaseLinks || f.kind == databaseSlow:
 		return slices.DeleteFunc(slices.Clone(w.outboxes), func(o *outbox) bool { return o.server != chosen.server })
 	}
 	return w.outboxes

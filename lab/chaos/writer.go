@@ -51,12 +51,22 @@ func (w *writer) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer w.pool.Close()
-	for err == nil && kit.Sleep(ctx, randomUpTo(w.random, w.maxPause)) == nil {
+	for err == nil && w.pause(ctx) == nil {
 		if !w.ledger.isOverloaded() {
 			err = w.writeTransaction(detached)
 		}
 	}
 	return err
+}
+
+// pause waits between two transactions. It returns an error only if ctx is done.
+func (w *writer) pause(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+	case <-w.outbox.writeNow:
+	case <-time.After(randomUpTo(w.random, w.maxPause)):
+	}
+	return ctx.Err()
 }
 
 // transaction contains the events of a transaction.
@@ -118,6 +128,8 @@ const resolveTimeout = 3 * time.Minute
 // fill inserts the transaction's events.
 func (w *writer) fill(ctx context.Context, tx pgx.Tx, t *transaction) error {
 	switch kind := w.random.IntN(100); {
+	case w.outbox.isQuiet:
+		return w.insert(ctx, tx, t, 1+w.random.IntN(2))
 	case kind < 30:
 		return w.insert(ctx, tx, t, 1)
 	case kind < 55:
