@@ -20,6 +20,7 @@ import (
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 	"github.com/outbox-relay/outbox-relay/internal/operations/command"
 )
 
@@ -55,6 +56,8 @@ func run(ctx context.Context, args []string, lookupEnv func(string) (string, boo
 	if helpShown {
 		return exitDone
 	}
+	logOutput := stderr // the log has colors, so it escapes its values itself
+	stdout, stderr = escape.Writer{Out: stdout}, escape.Writer{Out: stderr}
 	if settingsErr := loader.Err(); usageErr != nil || settingsErr != nil {
 		printUsageError(stderr, parsed, usageErr, settingsErr)
 		return exitWrongUsage
@@ -67,7 +70,7 @@ func run(ctx context.Context, args []string, lookupEnv func(string) (string, boo
 	if isRelay {
 		signal.Ignore(syscall.SIGPIPE) // so that the relay survives the end of the process that reads its log
 		defer signal.Reset(syscall.SIGPIPE)
-		logWriter := config.NewLogWriter(stderr, func(lost int) {
+		logWriter := config.NewLogWriter(logOutput, func(lost int) {
 			env.Log.Warn("log lines were lost: nobody read the log, or its disk was full", "lines", lost)
 		})
 		defer logWriter.Close()

@@ -1,12 +1,16 @@
 package config
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 
 	"github.com/lmittmann/tint"
 	"golang.org/x/term"
+
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 )
 
 // Logger returns a logger that writes to w, and its levels, which can be changed later. With --log-format auto the format is text if w is a
@@ -22,13 +26,18 @@ func (g *Log) Logger(w io.Writer, noColor bool) (*slog.Logger, *Levels) {
 func (g *Log) handler(w io.Writer, noColor bool) slog.Handler {
 	onTerminal := isTerminal(w)
 	if g.LogFormat == "json" || g.LogFormat != "text" && !onTerminal {
-		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: formatDuration})
+		options := &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: formatDuration}
+		return slog.NewJSONHandler(escape.Writer{Out: w}, options)
 	}
+	return newTextHandler(w, noColor || !onTerminal)
+}
+
+func newTextHandler(w io.Writer, noColor bool) slog.Handler {
 	return tint.NewTextHandler(w, &tint.Options{
 		Level:       slog.LevelDebug,
-		NoColor:     noColor || !onTerminal,
+		NoColor:     noColor,
 		TimeFormat:  "15:04:05.000",
-		ReplaceAttr: colorError,
+		ReplaceAttr: formatForText,
 	})
 }
 
@@ -48,9 +57,18 @@ func formatDuration(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// colorError makes an attribute red if its value is an error.
-func colorError(_ []string, a slog.Attr) slog.Attr {
-	if _, ok := a.Value.Any().(error); ok {
+// formatForText escapes the control characters of a value, and makes the attribute red if the value is an error.
+//
+// tint quotes line breaks, but it keeps DEL, and also ESC, so that values can have colors. It even turns the four
+// characters \x1b, which %q produces, into ESC.
+func formatForText(_ []string, a slog.Attr) slog.Attr {
+	_, isError := a.Value.Any().(error)
+	text, escaped := a.Value.String(), new(strings.Builder)
+	fmt.Fprint(escape.Writer{Out: escaped}, strings.ReplaceAll(text, `\x1b`, `\u001b`))
+	if escaped.String() != text {
+		a.Value = slog.StringValue(escaped.String())
+	}
+	if isError {
 		const brightRed = 9
 		return tint.Attr(brightRed, a)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -63,7 +64,7 @@ func newTestAPI(t *testing.T, change func(*api.Options)) *testAPI {
 func (s *testAPI) insertDead(n int) (ids []string) {
 	s.t.Helper()
 	rows, err := s.db.Query(s.t.Context(), `insert into outbox.events (aggregate_type, aggregate_id, event_type, payload, status, waits_for, waits_on, last_error)
-		select 'order', n::text, 'order.placed', '{"total": 99}', 'DEAD', 'operator', null, 'no queue' from generate_series(1, $1) n
+		select 'order', n::text, 'order.placed', E'"\u009b\x7f"', 'DEAD', 'operator', null, 'no queue' from generate_series(1, $1) n
 		returning id::text`, n)
 	if err == nil {
 		ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
@@ -96,6 +97,9 @@ func (s *testAPI) call(method, target, body string, headers ...string) (int, map
 	text, err := io.ReadAll(w.Body)
 	if err != nil {
 		s.t.Fatal(err)
+	}
+	if bytes.ContainsFunc(bytes.TrimSpace(text), unicode.IsControl) {
+		s.t.Errorf("%s %s: control character in %q", method, target, text)
 	}
 	var answer map[string]any
 	if err := json.Unmarshal(text, &answer); err != nil {

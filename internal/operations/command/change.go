@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
@@ -157,6 +158,9 @@ func printPreviews(w io.Writer, outboxes []*outbox, outputs []*changeOutput) (to
 }
 
 func isTerminal(stream any) bool {
+	if w, ok := stream.(escape.Writer); ok {
+		stream = w.Out
+	}
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/outbox-relay/outbox-relay/internal/config"
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/limit"
 	"github.com/outbox-relay/outbox-relay/relay"
@@ -71,5 +72,5 @@ func (m *monitor) serveReadiness(w http.ResponseWriter, r *http.Request, tokens 
 	if !health.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_ = json.NewEncoder(w).Encode(body)
+	_ = json.NewEncoder(escape.Writer{Out: w}).Encode(body)
 }
