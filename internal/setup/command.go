@@ -29,12 +29,27 @@ func AddOutboxFlag(command, name, schema string) string {
 // plainValue matches the values of flags that need no quotes in a shell, and can't be taken for another flag.
 var plainValue = regexp.MustCompile(`^[\w.:/][\w.:/-]*$`)
 
+// formatFlag returns a flag with its value, or with the placeholder NAME. The value must not contain an apostrophe,
+// because these commands also appear in the log, which doubles the backslash that escapes it.
 func formatFlag(flag, value string) string {
 	if plainValue.MatchString(value) {
 		return flag + " " + value
 	}
-	return flag + "=" + QuoteForShell(value)
+	if quoted := QuoteForShell(value, ""); quoted != "" && !strings.Contains(value, "'") {
+		return flag + "=" + quoted
+	}
+	return flag + " NAME"
 }
 
-// QuoteForShell returns text as one word of a POSIX shell, in single quotes.
-func QuoteForShell(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+// harmlessText matches ordinary names, and the errors that contain them. It must not match a backslash, which in fish
+// can escape the closing quote, or a control character, on which a terminal acts when the command is pasted.
+var harmlessText = regexp.MustCompile(`^[\pL\pN _.,:/@=+()"'-]*$`)
+
+// QuoteForShell returns text in single quotes, as one word for sh, bash, zsh and fish. It returns placeholder if text
+// has unusual characters, because operators paste suggested commands, and producers and tenants choose the text.
+func QuoteForShell(text, placeholder string) string {
+	if !harmlessText.MatchString(text) {
+		return placeholder
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

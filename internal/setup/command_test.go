@@ -11,7 +11,10 @@ func TestSuggestedCommandNamesItsOutbox(t *testing.T) {
 		{"", "my own", "outbox-relay show --schema='my own' ID --output json"},
 		{"a.b", "b", "outbox-relay show --outbox a.b ID --output json"},
 		{"-x", "-x", "outbox-relay show --outbox='-x' ID --output json"},
-		{`it's ;id;`, "x", `outbox-relay show --outbox='it'\''s ;id;' ID --output json`},
+		{"", "büro", "outbox-relay show --schema='büro' ID --output json"},
+		{`a'(id)'b`, "x", "outbox-relay show --outbox NAME ID --output json"},
+		{"", `\'; touch hit; #`, "outbox-relay show --schema NAME ID --output json"},
+		{"", `a\`, "outbox-relay show --schema NAME ID --output json"},
 	} {
 		if got := AddOutboxFlag("outbox-relay show ID --output json", c.name, c.schema); got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)

@@ -234,5 +234,6 @@ func suggestGroupCorrection(example *Event, errorText string) string {
 	if r.flags == "" || example.Status == event.Pending {
 		return ""
 	}
-	return fmt.Sprintf("outbox-relay correct --status %s --error %s %s --reason WHY", example.Status, setup.QuoteForShell(r.errorPart), r.flags)
+	return fmt.Sprintf("outbox-relay correct --status %s --error %s %s --reason WHY",
+		example.Status, setup.QuoteForShell(r.errorPart, "TEXT"), r.flags)
 }

@@ -187,6 +187,26 @@ func TestSuggestedCorrectionContainsNoTextOfAProducer(t *testing.T) {
 	}
 }
 
+func TestSuggestedCommandsHaveHarmlessTextOrAPlaceholder(t *testing.T) {
+	t.Parallel()
+	correct := func(text string) string {
+		text = "there is no such exchange: " + text
+		return suggestGroupCorrection(&Event{Status: event.Dead, LastError: &text}, text)
+	}
+	for _, name := range []string{`\'; touch hit; #`, `a\`, "$(id)", "`id`", "a\nb", "\x1b[201~", "!!", "a\u202eb"} {
+		if command := correct(name); !strings.Contains(command, " --error TEXT ") {
+			t.Errorf("%q", command)
+		}
+		if command := (&Pause{EventType: &name}).ResumeCommand(); !strings.Contains(command, " --event-type=TYPE ") {
+			t.Errorf("%q", command)
+		}
+	}
+	command := correct(`"a" (404 NOT_FOUND - no exchange 'a')`)
+	if !strings.Contains(command, `: "a" (404 NOT_FOUND - no exchange '\''a'\'')' `) {
+		t.Error(command)
+	}
+}
+
 func TestNoReroutingIsSuggestedAfterARedeliveryToOneQueue(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

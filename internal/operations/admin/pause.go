@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype/zeronull"
@@ -50,10 +49,8 @@ func (p *Pause) ResumeCommand() string {
 		return "outbox-relay resume --reason WHY"
 	case plainName.MatchString(*p.EventType):
 		return "outbox-relay resume --event-type=" + *p.EventType + " --reason WHY"
-	case !strings.ContainsFunc(*p.EventType, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return "outbox-relay resume --event-type=" + setup.QuoteForShell(*p.EventType) + " --reason WHY"
 	}
-	return "outbox-relay resume --event-type=TYPE --reason WHY"
+	return "outbox-relay resume --event-type=" + setup.QuoteForShell(*p.EventType, "TYPE") + " --reason WHY"
 }
 
 // PauseChange is a request to pause or resume.

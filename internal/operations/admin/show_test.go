@@ -66,10 +66,9 @@ func TestPayloadsOfOtherTypes(t *testing.T) {
 	}
 }
 
-// whatNext returns the next step of an event, followed by the remedies in brackets.
 // whatNext returns the next step of an event and its remedies, without the flag for the bench's schema.
 func whatNext(d *Detail) string {
-	return strings.ReplaceAll(fmt.Sprintf("%s %s", d.WhatNext, d.Remedies), ` --schema='o"ut'\''box'`, "")
+	return strings.ReplaceAll(fmt.Sprintf("%s %s", d.WhatNext, d.Remedies), " --schema NAME", "")
 }
 
 func TestWhatNext(t *testing.T) {

@@ -61,7 +61,7 @@ func TestManyOutboxes(t *testing.T) {
 	b.get(b.link(`href="([^"]*)">x/`))
 	b.want(200, "1 event will not be tried again")
 	b.get("find?id=" + id)
-	b.want(200, "outbox-relay redeliver --outbox=&#39;x/&lt;b&gt;?&#39; "+id)
+	b.want(200, "outbox-relay redeliver --outbox NAME "+id)
 	b.get(b.link(`href="([^"]*)">Discard<`))
 	b.post(b.link(`action="([^"]*change)"`), url.Values{"action": {"discard"}, "id": {id}, "reason": {"why"}})
 	if p.count("DISCARDED") != 1 || !strings.Contains(b.log.String(), "outbox="+odd) {
