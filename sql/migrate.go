@@ -94,12 +94,18 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 // appliedByAnother is the format of a line of progress. Its arguments are the schema and the version.
 const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
 
+// lacksTable is the format of the problem of a schema whose table was dropped. Its argument is the quoted schema.
+const lacksTable = "has parts of an outbox, but no table events: restore it from a backup; " +
+	"or delete everything in the schema with `drop schema %s cascade`, and migrate again"
+
 // applyMissing applies the missing migrations. In an upgrade each has a transaction of its own, so that it keeps its locks only briefly.
 func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {
 	found, err := m.readSchema(ctx, conn)
 	switch {
 	case err != nil:
 		return err
+	case found.LacksTable:
+		return refuse(m.Schema, lacksTable, quoteName(m.Schema))
 	case found.Version > Version() && found.needsRepair(m.Schema):
 		return refuse(m.Schema, "was copied or renamed, and only a build that knows its version %d can repair it", found.Version)
 	case found.Version > Version():
@@ -218,6 +224,7 @@ func migrationBody(schema string, version int32) string {
 func migrationStatement(schema string, version int32, lockTimeout time.Duration, body string) string {
 	data := templateData(schema)
 	data["version"], data["body"], data["lock_timeout"] = version, body, lockTimeout.Milliseconds()
+	data["lacks_table_literal"] = quoteLiteral(fmt.Sprintf(lacksTable, quoteName(schema)))
 	return render("apply_migration.sql", data)
 }
 

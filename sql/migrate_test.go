@@ -92,3 +92,29 @@ func TestSchemaVersionOfAnotherProgramIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// Test tools drop all tables of a database, and some also its views. They leave the functions.
+func TestMigrateNoticesDroppedTables(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	var printed strings.Builder
+	if err := sql.PrintMigrations(&printed, "outbox"); err != nil {
+		t.Fatal(err)
+	}
+	const cure = "drop schema outbox cascade"
+	tables := one[string](t, conn,
+		"select string_agg('outbox.' || tablename, ', ') from pg_tables where schemaname = 'outbox'")
+	for _, drop := range []string{"drop table " + tables + " cascade", "drop view outbox.schema_version"} {
+		exec(t, conn, drop)
+		_, printedErr := conn.Exec(t.Context(), printed.String())
+		for _, err := range []error{sql.Migrate(t.Context(), conn, "outbox", nil), printedErr} {
+			if err == nil || !strings.Contains(err.Error(), cure) {
+				t.Errorf("after %.10s: %v", drop, err)
+			}
+		}
+	}
+	exec(t, conn, cure)
+	if err := sql.Migrate(t.Context(), conn, "outbox", nil); err != nil {
+		t.Error(err)
+	}
+}

@@ -38,6 +38,7 @@ type schemaContents struct {
 	UntrustedOwner  *string // quoted; nil if the owner is trusted
 	VersionKind     *string // pg_class.relkind of schema_version; nil if that does not exist
 	NameInFunctions *string // the schema that the function enqueue names; nil if it was dropped or rewritten
+	LacksTable      bool    // whether the table of events is gone, while other parts of the outbox are left
 	Version         int32   // 0 if there is no outbox
 	OldestRelay     int32   // the version that a build must know to use the schema
 }

@@ -24,6 +24,8 @@ if untrusted_owner is not null then
   raise 'schema % belongs to role %, whose code would run with your rights: `outbox-relay migrate` says what to do', {{.schema_literal}}, untrusted_owner;
 elsif not has_schema then
   create schema {{.schema}}; -- "if not exists" would need the privilege to create schemas in any case
+elsif {{template "lacks_table.sql" .schema_literal}} then
+  raise 'schema % %', {{.schema_literal}}, {{.lacks_table_literal}};
 elsif has_view then
   previous_version := (select version from {{.schema}}.schema_version);
 end if;
