@@ -15,6 +15,8 @@ with failed as (
          min(created_at) as oldest, max(created_at) as newest, (array_agg(id order by sequence))[1] as first_id
   from failed group by status, outcome, last_error order by events desc limit @max_groups
 )
-select g.events, g.truncated, g.oldest, g.newest, {{template "summary_columns.sql" .}}
+select g.events, g.truncated,
+       {{template "shown_time.sql" "g.oldest"}} as oldest, {{template "shown_time.sql" "g.newest"}} as newest,
+       {{template "summary_columns.sql" .}}
 from groups g join only {{.schema}}.events e on {{template "has_id.sql" "g.first_id"}}
 order by g.events desc, e.sequence

@@ -33,5 +33,5 @@ select (select count(*) from pairs) as compared_events, count(*) as overtaken_ev
        coalesce((array_agg(ordering_key order by finished_at desc))[1], '') as last_key,
        coalesce((array_agg(event_type::text order by finished_at desc))[1], '') as last_type,
        coalesce((array_agg(previous_type::text order by finished_at desc))[1], '') as last_overtaking_type,
-       coalesce(date_part('epoch', now() - max(finished_at)), 0) as last_age_seconds
+       coalesce(date_part('epoch', now() - {{template "shown_time.sql" "max(finished_at)"}}), 0) as last_age_seconds
 from overtaken

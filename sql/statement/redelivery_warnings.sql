@@ -31,5 +31,6 @@ with recursive given as materialized (
 select (select count(*) from later) as later_events_read,
        (select count(*) from overtaken) as overtaken_count, (select min(id::text) from overtaken) as overtaken_id,
        count(*) filter (where sent and handled_at < oldest) as forgotten_count, min(id::text) filter (where sent and handled_at < oldest) as forgotten_id,
-       min(oldest) as oldest_inbox_row_at, count(queue) as single_queue_count, min(queue) as example_queue
+       {{template "shown_time.sql" "min(oldest)"}} as oldest_inbox_row_at,
+       count(queue) as single_queue_count, min(queue) as example_queue
 from (select max(processed_at) as oldest from oldest_rows) inbox left join given on true

@@ -15,7 +15,8 @@ with recursive in_inbox as (
 ), consumers as (
   (select consumer from in_inbox limit @max_consumers::int) union (select consumer from in_failures limit @max_consumers)
 )
-select left(c.consumer, 255) as consumer, s.state, least(greatest(s.at, 'epoch'), '9999-01-01') as at, s.attempts, s.last_error, s.queue
+select left(c.consumer, 255) as consumer, s.state, {{template "shown_time.sql" "s.at"}} as at,
+       s.attempts, s.last_error, s.queue
 from consumers c cross join lateral (
   select 1 as precedence, 'handled' as state, i.processed_at as at, 0 as attempts, '' as last_error, '' as queue
   from {{.schema}}.inbox i where i.consumer = c.consumer and i.event_id = @event_id::uuid
