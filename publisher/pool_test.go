@@ -118,9 +118,13 @@ func TestOutboxReturnsToTheSharedConnection(t *testing.T) {
 	f.wantVerdict(f.send("a"), event.Returned)
 	f.proxy.StallOpen()
 	inFlight := f.send("a")
-	f.Route("a").publisher().onLoss(nil) // begins the short quarantine
+	own := f.Route("a").publisher()
+	own.onLoss(nil) // begins the short quarantine
 	stacktest.Eventually(t, "the outbox has returned", func() bool { return f.separated() == "" })
 	f.proxy.Resume(t)
+	// RabbitMQ may confirm the event even while the connection closes, so test that it is still open a round trip later.
+	f.wantVerdict(f.send("a"), event.Returned)
+	f.wantVerdict(own.Publish(t.Context(), newEvents("unbound", 1)), event.Returned)
 	f.wantVerdict(inFlight, event.Returned)
 	stacktest.Eventually(t, "only the shared connection is left", func() bool { return f.proxy.Open() == 1 })
 	f.wantVerdict(f.send("a"), event.Returned)
