@@ -46,7 +46,7 @@ func TestEventThatCannotBeClaimedHoldsOnlyItsKey(t *testing.T) {
 func TestRefusedMarkOfAnEventThatIsClaimedAloneDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
-	o.insert(1, "stuck", "takeovers", "2")
+	o.insert(1, "stuck", "takeovers", "1", "status", "'PUBLISHING'", "term", "1", "claim_expires_at", "now()")
 	o.insert(1, "other")
 	allow := o.refuse("old.event_type = 'stuck' and new.status = 'PUBLISHED'", "raise 'no'")
 	o.start()

@@ -39,11 +39,18 @@ func TestSilentOwnerIsReplaced(t *testing.T) {
 	o.exec("insert into outbox.owner (term, instance) values (1, 'dead'); select setval('outbox.heartbeat', 1e14::bigint)")
 	o.insert(30, "claimed", "term", "1", "attempts", "1", "status", "'PUBLISHING'", "claim_expires_at", "now() + interval '1 day'",
 		"takeovers", "case n when 7 then 4 else 0 end")
-	o.start()
+	o.start(func(s *settings) { s.ScanInterval = 300 * time.Millisecond })
 	o.await(29, "status = 'PUBLISHED' and attempts = 1 and timeline is null")
 	o.await(1, "status = 'DEAD' and sequence = 7 and timeline->0->>'outcome' = 'taken_over'")
 	if sent := o.broker.sequences(""); slices.Contains(sent, 7) {
 		t.Errorf("sent %v, including the event that has killed five relays", sent)
+	}
+
+	// If an operator makes it PENDING by hand, its takeovers no longer count.
+	o.exec("update outbox.events set status = 'PENDING' where sequence = 7")
+	o.await(1, "sequence = 7 and status in ('PUBLISHED', 'DEAD')")
+	if o.count("status = 'DEAD'") > 0 {
+		t.Error("the event is DEAD again")
 	}
 }
 

@@ -52,10 +52,12 @@ with ended as materialized (
 ), claimed as (
   -- 5. Claim the locked events. If an event's last claim has not ended, that attempt goes on. claim_expires_at tells that, and not the
   -- status, which people change by hand. If that claim was another relay's, this is a takeover: the upper 32 bits of a term name the relay.
+  -- A new attempt has no takeovers, even if they had made the event DEAD before somebody made it PENDING.
   update only {{.schema}}.events e
   set {{template "set_claim.sql"}},
       attempts = attempts + (claim_expires_at is null)::int,
-      takeovers = takeovers + (claim_expires_at is not null and term >> 32 is distinct from @term >> 32)::int
+      takeovers = case when claim_expires_at is null then 0
+                       else takeovers + (term >> 32 is distinct from @term >> 32)::int end
   from locked where e.ctid = locked.tid
   returning {{template "event_columns.sql" .}}, takeovers, bytes, held_at is not null as was_held,
     case when available_at = created_at then 0 else date_part('epoch', available_at) - date_part('epoch', clock_timestamp()) end as due_in,
