@@ -45,7 +45,7 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 			saved = report
 			savedAt = time.Now()
 			failureLog.Reset()
-		} else if ctx.Err() == nil && !isOutage && failureLog.Allow() {
+		} else if ctx.Err() == nil && !isOutage && failureLog.AllowError(err) {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"time"
 )
 
-// logFailed logs that the connection was lost, or that an attempt to connect failed. During an outage it logs one line a minute. The caller
-// holds l.mu.
+// logFailed logs that the connection was lost, or that an attempt to connect failed. During an outage it logs
+// each new cause, and otherwise one line a minute. The caller holds l.mu.
 func (l *Listener) logFailed(err error) {
 	downFor, wasDown := l.outage.Age()
 	switch {
-	case !l.outage.Allow():
+	case !l.outage.AllowError(err):
 	case wasDown:
 		l.opts.Logger.Warn("listener is still down", "error", err, "down_for", downFor.Round(time.Second))
 	default:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +40,31 @@ func TestConnectsAgain(t *testing.T) {
 		strings.Count(text, "lost the connection") != 5 || strings.Count(text, "connected to RabbitMQ") != 6 ||
 		strings.Contains(text, "ACCESS_REFUSED") {
 		t.Error(text)
+	}
+}
+
+func TestEachNewCauseOfAnOutageIsLoggedAtOnce(t *testing.T) {
+	t.Parallel()
+	proxy := stacktest.NewProxy(t, stacktest.NewVhost(t))
+	var current atomic.Value
+	current.Store(proxy.URL)
+	o := options("")
+	o.URLs = func() ([]string, error) { return []string{fmt.Sprint(current.Load())}, nil }
+	b := start(t, o)
+	awaitReason := func(part string) {
+		stacktest.Eventually(t, part, func() bool { return strings.Contains(b.State().Reason, part) })
+	}
+	const unreachable = "amqp://127.0.0.1:1/"
+	current.Store(unreachable)
+	proxy.Cut()
+	proxy.Resume(t)
+	awaitReason("connection refused")
+	current.Store(strings.Replace(proxy.URL, "@", "wrong@", 1))
+	awaitReason("is denied access")
+	current.Store(unreachable)
+	awaitReason("connection refused") // the attempts before this one are in the log by now
+	if log := b.logs.String(); !strings.Contains(log, "connection refused") || !strings.Contains(log, "is denied access") {
+		t.Error("a cause is not logged")
 	}
 }
 

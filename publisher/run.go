@@ -45,28 +45,30 @@ func (p *Publisher) Run(ctx context.Context) {
 	// The delays differ at random, so that many relays do not reconnect at the same moment.
 	delays := backoff.ExponentialBackOff{InitialInterval: minReconnectDelay, MaxInterval: maxReconnectDelay, Multiplier: 2, RandomizationFactor: 0.1}
 	var outage throttle.Throttle
+	downSince := time.Now()
 	var losses lossLog
 	wasDenied := false // if so, connecting fails until RabbitMQ accepts messages for the configured exchange
 	for ctx.Err() == nil {
 		s, err := p.connect(ctx, func(s *session) error { return s.declareExchange(wasDenied) })
 		if err == nil {
-			outage.Reset()
 			connectedAt := time.Now()
 			err = p.runSession(ctx, s, &losses)
-			if !losses.isQuiet {
-				outage.Allow() // runSession has logged that the connection is lost
+			downSince = time.Now()
+			isStable := time.Since(connectedAt) > stableSessionAge
+			if isStable { // otherwise a connection that comes and goes would log the same causes again and again
+				outage.Reset()
 			}
 			wasDenied = errors.Is(err, errExchangeDenied)
-			if time.Since(connectedAt) > stableSessionAge || errors.Is(err, errConfirmTimeout) { // one queue must not keep the others waiting
+			if isStable || errors.Is(err, errConfirmTimeout) { // one queue must not keep the others waiting
 				delays.Reset()
 			}
 		} else {
 			p.setState(nil, State{Reason: err.Error()})
 			p.onConnectError(err)
-			if ctx.Err() == nil && outage.Allow() {
+			if ctx.Err() == nil && outage.AllowError(err) {
 				losses.isQuiet = false
-				downFor, _ := outage.Age()
-				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor.Round(time.Second))
+				downFor := time.Since(downSince).Round(time.Second)
+				p.opts.Logger.Error("no connection to RabbitMQ, retrying", "error", err, "down_for", downFor)
 			}
 		}
 		chans.Sleep(ctx, delays.NextBackOff(), nil)

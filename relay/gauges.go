@@ -169,7 +169,7 @@ func (t *tableGauges) read(ctx context.Context, timeout time.Duration) {
 	values, err := t.table.ReadGauges(queryCtx)
 	if t.queriedAt = time.Now(); err != nil {
 		t.latest.Store(nil)
-		if ctx.Err() == nil && t.failureLog.Allow() {
+		if ctx.Err() == nil && t.failureLog.AllowError(err) {
 			t.log.Warn("metrics lack the number of events and the age of the oldest", "error", err)
 		}
 		return

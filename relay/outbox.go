@@ -119,7 +119,7 @@ func (o *outbox) report(err error) {
 		o.log.Info("outbox can be served now")
 	case isRefused && (isNew || !refusal.IsMissing()) && o.refusalLog.Allow(): // no events can wait in an outbox that is missing
 		o.log.Warn("outbox can't be served: the others go on", "error", err)
-	case err != nil && !isSchemaError(err) && o.problemLog.AllowCause(sql.ErrorCode(err)):
+	case err != nil && !isSchemaError(err) && o.problemLog.AllowError(err):
 		o.log.Warn("waiting for the database", "error", err)
 	}
 }

@@ -5,12 +5,17 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 )
 
 // Once is the Interval of a problem that is logged only when it begins.
 const Once time.Duration = math.MaxInt64
+
+// maxNewCauses is the number of causes of one problem that are logged at once. Further ones wait for the interval.
+const maxNewCauses = 8
 
 // Throttle decides when to log one problem: when it begins, and then once in each interval. The zero value is ready to use. Any goroutine
 // may call the methods.
@@ -38,16 +43,22 @@ func (t *Throttle) Allow() bool {
 }
 
 // AllowCause is like Allow, but also returns true for a cause that the problem has not had yet. The first error of an outage often says only
-// that a connection has broken, and a later one says why it lasts. There must be only a few different causes, such as error codes.
+// that a connection has broken, and a later one says why it lasts.
 func (t *Throttle) AllowCause(cause string) bool {
 	isDue := t.Allow()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if slices.Contains(t.causes, cause) {
+	if slices.Contains(t.causes, cause) || len(t.causes) == maxNewCauses {
 		return isDue
 	}
 	t.causes = append(t.causes, cause)
 	return true
+}
+
+// AllowError is like AllowCause for errors that may have no code. Errors have the same cause if their texts differ
+// only in numbers, such as ports and durations.
+func (t *Throttle) AllowError(err error) bool {
+	return t.AllowCause(strings.Join(strings.FieldsFunc(err.Error(), unicode.IsDigit), ""))
 }
 
 // Age returns the time since the problem began. exists is false if Allow was not called after the last Reset.

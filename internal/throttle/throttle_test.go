@@ -1,6 +1,7 @@
 package throttle
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +23,23 @@ func TestProblemIsLoggedOnceInEachInterval(t *testing.T) {
 			}
 			if _, exists := problem.Age(); exists || !problem.Allow() {
 				t.Errorf("interval %s: Reset has not ended the problem", interval)
+			}
+		}
+	})
+}
+
+func TestChangingErrorsDoNotFloodTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for causes, want := range map[int]int{1: 1, 2: 2, 26: maxNewCauses} {
+			var problem Throttle
+			lines := 0
+			for i := range 100 {
+				if problem.AllowError(fmt.Errorf("port %d: cause %c", i, 'a'+i%causes)) {
+					lines++
+				}
+			}
+			if lines != want {
+				t.Errorf("%d causes: %d lines, want %d", causes, lines, want)
 			}
 		}
 	})

@@ -9,6 +9,8 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/outbox-relay/outbox-relay/internal/throttle"
 )
 
 // maxTracestateSize is the size in bytes above which a span leaves out the producer's tracestate, because thousands of spans may wait in
@@ -40,6 +42,7 @@ func producerSpanContext(headers []byte) trace.SpanContext {
 type loggingExporter struct {
 	sdktrace.SpanExporter
 	log       *slog.Logger
+	outage    throttle.Throttle
 	lostSpans int // number of spans that were lost during the present outage of the collector; 0 if there is none
 }
 
@@ -48,13 +51,14 @@ func (e *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Read
 	err := e.SpanExporter.ExportSpans(ctx, spans)
 	switch {
 	case err != nil:
-		if e.lostSpans == 0 {
+		if e.outage.AllowError(err) {
 			e.log.Warn("the collector does not accept traces, retrying", "error", err)
 		}
 		e.lostSpans += len(spans)
 	case e.lostSpans > 0:
 		e.log.Info("the collector accepts traces again", "spans_lost", e.lostSpans)
 		e.lostSpans = 0
+		e.outage.Reset()
 	}
 	return nil // the error was logged above, so the SDK must not report it again
 }
