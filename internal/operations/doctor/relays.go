@@ -185,16 +185,20 @@ func judgeRelays(s *admin.Status) (f findings) {
 	case s.IsHotStandby: // only the primary knows the relays
 	case s.Owner != nil && s.Owner.OverdueSeconds > 0:
 		f.warn("relays", fmt.Sprintf("the heartbeat of the owner %s is overdue by %s", s.Owner.Name, admin.FormatDuration(event.ToDuration(s.Owner.OverdueSeconds))),
-			advise("it has died, hangs or keeps failing, so start another relay, or see the log of one that stands by; the next owner also sends the PUBLISHING events"))
+			advise("see the logs of the relays first, because PostgreSQL may refuse their logins or writes; "+
+				"if the owner has died or hangs, start another relay, which also sends the PUBLISHING events"))
 	case s.Owner != nil && len(s.LostRelays) > 0:
 		f.warn("relays", strings.Join(s.LostRelays, ", ")+" died or lost the database, and no relay stands by; connected: "+connected,
-			advise("see its log, and start a relay in its place; otherwise this warning ends within "+admin.FormatDuration(admin.MaxReportAge)))
+			advise("see its log, and if it has died, start a relay in its place; "+
+				"otherwise this warning ends within "+admin.FormatDuration(admin.MaxReportAge)))
 	case s.Owner != nil:
 		f.ok("relays", "the owner is %s; connected: %s", s.Owner.Name, connected)
 	case len(names) > 0:
-		f.warn("relays", "no relay owns the outbox; connected: "+connected, advise("see their logs; a relay takes the outbox only if it can use RabbitMQ"))
+		f.warn("relays", "no relay owns the outbox; connected: "+connected,
+			advise("see their logs; a relay takes the outbox only if it can use RabbitMQ and write to PostgreSQL"))
 	default:
-		f.warn("relays", "no relay is connected", advise("start one: outbox-relay run"))
+		f.warn("relays", "no relay is connected",
+			advise("if one runs, see its log, because it may be unable to log in; otherwise start one: outbox-relay run"))
 	}
 	return append(f, judgeReports(s.Relays)...)
 }
