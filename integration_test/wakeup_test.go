@@ -81,6 +81,10 @@ func TestWithoutTheTriggerTheScanFindsAllAndTells(t *testing.T) {
 		t.Errorf("the scan found %v events, want 1", n)
 	}
 	relay.says("the scan found events without a notification: run outbox-relay doctor to find the cause")
+	o.hasProblem("no notification has reached relay")
+	if problems := o.problems(); !strings.Contains(problems, "session_replication_role") {
+		t.Errorf("the causes that doctor can't see are not listed:\n%s", problems)
+	}
 	for id := range l.committed {
 		if _, said := o.run("show", id.String()); !strings.Contains(said, "no notification came") {
 			t.Errorf("show does not name the cause:\n%s", said)

@@ -178,7 +178,9 @@ func judgeRelays(s *admin.Status) (f findings) {
 		names = append(names, r.Name)
 		if r.IsOwner && r.Report != nil && r.Report.NotificationsFail {
 			f.warn("missed notifications", "no notification has reached relay "+r.Name+" since it last missed one, so events wait for the scan",
-				advise("doctor checks the trigger and the notifications; the warning ends with the next notification"))
+				advise("if no check of doctor shows the cause, look for a writer that sets session_replication_role = replica "+
+					"(as logical replication does) or outbox_relay.notify = off in its session, "+
+					"disables the trigger for a while, or has failed at its commit; the warning ends with the next notification"))
 		}
 	}
 	switch connected := cmp.Or(strings.Join(names, ", "), "none that PostgreSQL names"); {
