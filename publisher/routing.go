@@ -82,8 +82,8 @@ func CheckRoutingKey(text string) error {
 	return nil
 }
 
-// NormalizeRoutingKey returns the same text for templates that differ only in their spelling, such as {{.ID}} and {{ .ID }}.
-func NormalizeRoutingKey(text string) string {
+// normalizeRoutingKey returns the same text for templates that differ only in their spelling, such as {{.ID}} and {{ .ID }}.
+func normalizeRoutingKey(text string) string {
 	t, err := template.New("routing key").Parse(cmp.Or(text, defaultRoutingKey))
 	if err != nil || t.Tree == nil {
 		return text

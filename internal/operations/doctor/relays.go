@@ -3,9 +3,7 @@ package doctor
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -114,46 +112,17 @@ func judgeSettings(relays []admin.ConnectedRelay) (f findings) {
 	modelName := nameRelays([]admin.ConnectedRelay{model})
 	for i, r := range relays {
 		name := nameRelays(relays[i : i+1])
-		if differences := compareSettings(r.Report.Routing, model.Report.Routing); len(differences) > 0 {
-			f.warn(check, fmt.Sprintf("%s would not send events as %s does: it has %s", name, modelName, strings.Join(differences, "; ")),
-				advise("restart the relay whose settings are wrong with those of the other; if you are changing them, this ends with the last restart"))
-		}
-		if usesOtherBroker(r.Report.Routing, model.Report.Routing) {
-			f.warn(check, fmt.Sprintf("%s seems to use another RabbitMQ than %s: %s, not %s", name, modelName,
-				strings.Join(r.Report.Routing.Nodes, ", "), strings.Join(model.Report.Routing.Nodes, ", ")),
-				advise("restart them with the same --amqp-url; if these are nodes of one cluster, give each relay the URLs of all"))
+		differences, changesDestination := publisher.CompareRouting(r.Report.Routing, model.Report.Routing)
+		text := fmt.Sprintf("%s would not send events as %s does: it has %s", name, modelName, differences)
+		remedy := advise("stop the relay whose settings are wrong, or restart it with those of the other; " +
+			"if you are changing them, this ends with the last restart")
+		if changesDestination {
+			f.fail(check, text, remedy)
+		} else if differences != "" {
+			f.warn(check, text, remedy)
 		}
 	}
 	return f
-}
-
-// compareSettings describes each setting in which a differs from b, such as `--exchange "x", not "outbox"`. It leaves out those that only one
-// of them reports, because the relays may have different versions.
-func compareSettings(a, b *event.Routing) (differences []string) {
-	compare := func(setting, ofA, ofB string) {
-		if ofA != ofB {
-			differences = append(differences, setting+" "+strconv.Quote(ofA)+", not "+strconv.Quote(ofB))
-		}
-	}
-	if a.Vhost != "" && b.Vhost != "" { // it is unknown until the relay has read its URL
-		compare("the vhost", a.Vhost, b.Vhost)
-	}
-	compare("--exchange", a.Exchange, b.Exchange)
-	compare("--routing-key", publisher.NormalizeRoutingKey(a.RoutingKey), publisher.NormalizeRoutingKey(b.RoutingKey))
-	compare("the outbox's name", a.Outbox, b.Outbox)
-	for _, flag := range slices.Sorted(maps.Keys(a.Policies)) {
-		if ofB, ok := b.Policies[flag]; ok {
-			compare("--"+flag, a.Policies[flag], ofB)
-		}
-	}
-	return differences
-}
-
-// usesOtherBroker reports whether two relays are probably connected to different brokers. Neither sign is enough by itself: a proxy gives one
-// broker a second address, and the nodes of a cluster that nobody has named may each give their own name.
-func usesOtherBroker(a, b *event.Routing) bool {
-	sharesNode := slices.ContainsFunc(a.Nodes, func(node string) bool { return slices.Contains(b.Nodes, node) })
-	return !sharesNode && a.Cluster != "" && b.Cluster != "" && a.Cluster != b.Cluster
 }
 
 // nameRelays returns a text such as "relay host/1 (the owner)" or "relays host/1, host/2".

@@ -1,11 +1,13 @@
 package doctor
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
+	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
 func healthyRelay(name string) admin.ConnectedRelay {
@@ -44,7 +46,7 @@ func TestReportOfAStandby(t *testing.T) {
 		"name":           {func(r *relay) { r.Report.Routing.Outbox = "eu" }, `the outbox's name "eu"`},
 		"policy":         {func(r *relay) { r.Report.Routing.Policies["unroutable"] = "accept" }, `--unroutable "accept", not "retry"`},
 		"other broker": {
-			func(r *relay) { r.Report.Routing.Nodes, r.Report.Routing.Cluster = []string{"c:5672"}, "rabbit@c" }, "another RabbitMQ than relay a",
+			func(r *relay) { r.Report.Routing.Nodes, r.Report.Routing.Cluster = []string{"c:5672"}, "rabbit@c" }, "another RabbitMQ, it seems",
 		},
 	} {
 		owner := healthyRelay("a")
@@ -54,6 +56,10 @@ func TestReportOfAStandby(t *testing.T) {
 		found := judgeReports([]relay{standby, owner})
 		if test.want == "" && len(found) > 0 || test.want != "" && (len(found) != 1 || !strings.Contains(found[0].Describe(), test.want)) {
 			t.Errorf("%s: %+v, want %q", name, found, test.want)
+		}
+		wantFailure := slices.Contains([]string{"vhost", "routing key", "name", "other broker"}, name)
+		if len(found) > 0 && (found[0].Level == setup.Failure) != wantFailure {
+			t.Errorf("%s: the level is %s", name, found[0].Level)
 		}
 	}
 }
