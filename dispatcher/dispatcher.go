@@ -60,7 +60,7 @@ type Table interface {
 
 	Prune(ctx context.Context) (result scanner.PruneResult, wait time.Duration, err error)
 	CountBacklog(ctx context.Context) (int, error)
-	SaveReport(ctx context.Context, report event.Report) error
+	SaveReport(ctx context.Context, report event.Report) ([]scanner.OtherRelay, error)
 }
 
 // Listener says when the outbox may have news.
@@ -75,7 +75,7 @@ type Listener interface {
 	RoundTrip() (roundTrip time.Duration, connected bool)
 }
 
-// Options configure a Dispatcher. All but IntervalStart, Trace and AddToReport are required.
+// Options configure a Dispatcher. All but IntervalStart, Trace, AddToReport and CompareRouting are required.
 type Options struct {
 	ScanInterval time.Duration // time between two scans
 	BatchSize    int           // maximum number of events in one claim
@@ -98,6 +98,8 @@ type Options struct {
 	Trace func(event.Attempt) (traceID string)
 	// AddToReport adds the facts that the dispatcher does not know to the relay's report. It must not block.
 	AddToReport func(*event.Report)
+	// CompareRouting describes how the settings a differ from b, or returns "". It is required with AddToReport.
+	CompareRouting func(a, b *event.Routing) (differences string, changesDestination bool)
 }
 
 // Dispatcher moves the events of one outbox. Run may be called once. Any goroutine may call the other methods.

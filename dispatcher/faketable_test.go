@@ -307,9 +307,9 @@ func (s *fakeSession) CountBacklog(context.Context) (events int, _ error) {
 	return events, nil
 }
 
-func (s *fakeSession) SaveReport(_ context.Context, report event.Report) error {
+func (s *fakeSession) SaveReport(_ context.Context, report event.Report) ([]scanner.OtherRelay, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.report = report
-	return nil
+	return nil, nil
 }

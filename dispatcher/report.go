@@ -8,6 +8,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
+	"github.com/outbox-relay/outbox-relay/scanner"
 )
 
 // The relay saves its report once in reportInterval if that has changed, and otherwise once in idleReportInterval.
@@ -23,6 +24,7 @@ const lastReportTimeout = 2 * time.Second
 // start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
 func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
+	var settingsLog throttle.Throttle
 	var saved event.Report
 	var savedAt time.Time
 	for wait := d.firstWait(); chans.Sleep(ctx, wait, d.reportNow); {
@@ -41,12 +43,24 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 		if hasSameState(&report, &saved) && (!isDue || isOutage) {
 			continue
 		}
-		if err := d.table.SaveReport(ctx, report); err == nil {
+		if others, err := d.table.SaveReport(ctx, report); err == nil {
 			saved = report
 			savedAt = time.Now()
 			failureLog.Reset()
+			d.logOtherSettings(&settingsLog, report.Routing, others)
 		} else if ctx.Err() == nil && !isOutage && failureLog.AllowError(err) {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
+		}
+	}
+}
+
+// logOtherSettings warns of relays that would not send events as this one does.
+func (d *Dispatcher) logOtherSettings(limit *throttle.Throttle, own *event.Routing, others []scanner.OtherRelay) {
+	for i := range others {
+		differences, _ := d.opts.CompareRouting(&others[i].Routing, own)
+		if differences != "" && limit.AllowCause(differences) {
+			d.opts.Logger.Warn("another relay of this outbox has other settings",
+				"error", "relay "+others[i].Instance+" has "+differences, "see", d.opts.Suggest("outbox-relay status"))
 		}
 	}
 }
@@ -81,7 +95,7 @@ func (d *Dispatcher) saveLastReport(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastReportTimeout)
 	defer cancel()
-	if err := d.table.SaveReport(ctx, report); err != nil {
+	if _, err := d.table.SaveReport(ctx, report); err != nil {
 		d.opts.Logger.Debug("last report not saved", "error", err)
 	}
 }

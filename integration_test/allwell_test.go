@@ -74,6 +74,7 @@ func TestStandbyWithWrongSettingsIsReported(t *testing.T) {
 	c := o.consume()
 	owner := o.relay()
 	owner.says(ownsOutbox)
+	o.isWellWith(1)
 
 	wrongVhost := withURL(t, o.amqpURL, func(u *url.URL) { u.Path = "/missing" })
 	standby := o.via(o.databaseURL, wrongVhost).relay("--exchange=other", "--after-dead=continue", "--listen-url=postgres://127.0.0.1:1/none")
@@ -84,6 +85,10 @@ func TestStandbyWithWrongSettingsIsReported(t *testing.T) {
 		_, page := owner.answer("/ui/")
 		return strings.Contains(page, "would not send events as relay") && strings.Contains(page, o.pool.Config().ConnConfig.Database)
 	})
+
+	const otherSettings = "another relay of this outbox has other settings"
+	o.wantOutput([]string{"doctor"}, 1, "would not send events as relay")
+	standby.says(otherSettings, "the vhost", "missing", "--after-dead")
 
 	standby.stop()
 	o.isWellWith(1)

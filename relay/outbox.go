@@ -178,7 +178,7 @@ func (o *outbox) dispatcherOptions(metrics prometheus.Registerer, checks *checks
 			Unroutable: dispatcher.UnroutablePolicy(e.Unroutable), ContinueAfterDead: e.AfterDead == "continue",
 		},
 		Logger: o.log.With("component", "relay"), Metrics: dispatcher.NewMetrics(metrics, r.histograms),
-		AddToReport: o.addToReport, IntervalStart: o.staggeredStart,
+		AddToReport: o.addToReport, CompareRouting: publisher.CompareRouting, IntervalStart: o.staggeredStart,
 	}
 	if r.options.Trace != nil {
 		options.Trace = func(a event.Attempt) string {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
@@ -17,7 +18,7 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 	s := table.scanner(o)
 	table.exec("insert into outbox.relays values ('host/0', now() - interval '8 days', '{}'), ('host/2', now() - interval '6 days', '{}')")
 	for events := range int64(2) {
-		if err := s.SaveReport(t.Context(), event.Report{Wake: "notify", Events: events, FoundByReason: map[string]int64{"scan": 3}}); err != nil {
+		if _, err := s.SaveReport(t.Context(), event.Report{Wake: "notify", Events: events, FoundByReason: map[string]int64{"scan": 3}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,7 +36,7 @@ func TestReportIsReplacedAndOldOnesAreForgotten(t *testing.T) {
 	}
 	ended, cancel := context.WithTimeout(t.Context(), -time.Second)
 	defer cancel()
-	if err := s.SaveReport(ended, event.Report{}); err == nil {
+	if _, err := s.SaveReport(ended, event.Report{}); err == nil {
 		t.Error("no error")
 	}
 }
@@ -47,7 +48,7 @@ func TestReportOfAnEarlierRunWithTheSameNameIsKeptIfItHasCounts(t *testing.T) {
 	for _, report := range []event.Report{
 		{Run: "a", Events: 1}, {Run: "a", Events: 2}, {Run: "b", History: []event.MinuteStats{}}, {Run: "c", Events: 3}, {Run: "c", Events: 4},
 	} {
-		if err := s.SaveReport(t.Context(), report); err != nil {
+		if _, err := s.SaveReport(t.Context(), report); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -55,6 +56,30 @@ func TestReportOfAnEarlierRunWithTheSameNameIsKeptIfItHasCounts(t *testing.T) {
 	var kept string
 	if err := table.pool.QueryRow(t.Context(), query).Scan(&kept); err != nil || kept != "a2 c4" {
 		t.Errorf("the table has the reports %q, want a2 c4: %v", kept, err)
+	}
+}
+
+func TestSaveReportReturnsRunningRelaysWithOtherSettings(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	var others []OtherRelay
+	for _, name := range []string{"stray", "dead", "stopped", "same", "this"} {
+		report := event.Report{Routing: &event.Routing{}, State: &event.RelayState{HasStopped: name == "stopped"}}
+		if name != "same" && name != "this" {
+			report.Routing.Vhost = "test"
+		}
+		if name != "dead" {
+			table.connect("set application_name = '" + sql.ApplicationName("outbox", name) + "'")
+		}
+		o := defaults()
+		o.Instance = name
+		var err error
+		if others, err = table.scanner(o).SaveReport(t.Context(), report); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if len(others) != 1 || others[0].Instance != "stray" || others[0].Routing.Vhost != "test" {
+		t.Errorf("got %+v, want only the stray relay", others)
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/sql"
 )
@@ -63,10 +65,19 @@ func New(db *Database, opts Options) *Scanner {
 	return s
 }
 
-// SaveReport saves the report in the database. It replaces the last report of this relay.
-func (s *Scanner) SaveReport(ctx context.Context, report event.Report) error {
-	if _, err := exec(ctx, s.query(kindMonitoring), s.statements.SaveReport, namedArgs{"relay": s.opts.Instance, "report": report}); err != nil {
-		return fmt.Errorf("writing a report: %w", err)
+// OtherRelay is another running relay of the outbox.
+type OtherRelay struct {
+	Instance string
+	Routing  event.Routing
+}
+
+// SaveReport saves the report in the database. It replaces the last report of this relay. It returns the other relays
+// whose reports do not have exactly the same Routing.
+func (s *Scanner) SaveReport(ctx context.Context, report event.Report) ([]OtherRelay, error) {
+	args := namedArgs{"relay": s.opts.Instance, "report": report}
+	others, err := queryAll(ctx, s.query(kindMonitoring), pgx.RowToStructByName[OtherRelay], s.statements.SaveReport, args)
+	if err != nil {
+		return nil, fmt.Errorf("writing a report: %w", err)
 	}
-	return nil
+	return others, nil
 }

@@ -91,7 +91,7 @@ func TestSlowStatementsOfOneKindStopNoOtherKind(t *testing.T) {
 		{kindScan, func() error { _, err := o.Scan(ctx, &o.request.CommonArgs); return err }},
 		{kindPrune, func() error { _, _, err := o.Prune(ctx); return err }},
 		{kindMonitoring, func() error { _, err := o.ReadGauges(ctx); return err }},
-		{kindMonitoring, func() error { return o.SaveReport(ctx, event.Report{}) }},
+		{kindMonitoring, func() error { _, err := o.SaveReport(ctx, event.Report{}); return err }},
 	}
 	for slow := range numKinds {
 		t.Run(fmt.Sprint("kind ", slow), func(t *testing.T) {
