@@ -41,15 +41,17 @@ type Options struct {
 	// Instance is the relay's name in `outbox-relay status` and in the timelines of events: up to 41 printable ASCII characters. No two
 	// relays of an outbox may share it. The default consists of the host's name, the process id and random letters.
 	Instance string
-	// Logger receives the log. The default is [slog.Default].
+	// Logger receives the log. The default is [slog.Default]. It must not block: events would stop, but the heartbeats
+	// would go on, so no other relay would take over.
 	Logger *slog.Logger
 	// Registerer has the relay's metrics while Run runs. Relays that share it need different labels: see [prometheus.WrapRegistererWith].
 	Registerer prometheus.Registerer
 	// OnStart is called once, after the first attempt to reach a database, even if that is down, unless this attempt makes Run return. Use
 	// it to tell a service manager that the start has not failed.
 	OnStart func()
-	// Trace is called for each attempt to publish an event, after its outcome was saved, by one goroutine for each outbox. It must not block,
-	// nor change or keep the event. It returns the id of the attempt's trace, for exemplars in the metrics, or "".
+	// Trace is called for each attempt to publish an event, after its outcome was saved, by one goroutine for each outbox. Like Logger,
+	// it must not block. It must not change or keep the event either.
+	// It returns the id of the attempt's trace, for exemplars in the metrics, or "".
 	Trace func(event.Attempt) (traceID string)
 	// AddProblems is called every few seconds, and may set Reload and Page, which `outbox-relay status` then shows. It must not block.
 	AddProblems func(*event.Problems)
