@@ -15,7 +15,7 @@ import (
 const maxWriteSize = 64 << 10
 
 // Writer replaces control characters, except line feeds and tabs, by text such as \u001b, and invalid UTF-8 by U+FFFD.
-// JSON keeps its meaning. It needs a Writer, too, because encoding/json does not escape U+007F to U+009F.
+// Use it for JSON, too, because encoding/json does not escape U+007F to U+009F. The JSON keeps its meaning.
 type Writer struct{ Out io.Writer }
 
 // Write writes text, which must not end in the middle of a character.

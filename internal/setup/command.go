@@ -29,13 +29,12 @@ func AddOutboxFlag(command, name, schema string) string {
 // plainValue matches the values of flags that need no quotes in a shell, and can't be taken for another flag.
 var plainValue = regexp.MustCompile(`^[\w.:/][\w.:/-]*$`)
 
-// formatFlag returns a flag with its value, or with the placeholder NAME. The value must not contain an apostrophe,
-// because these commands also appear in the log, which doubles the backslash that escapes it.
+// formatFlag returns a flag with its value, or with the placeholder NAME.
 func formatFlag(flag, value string) string {
 	if plainValue.MatchString(value) {
 		return flag + " " + value
 	}
-	if quoted := QuoteForShell(value, ""); quoted != "" && !strings.Contains(value, "'") {
+	if quoted := QuoteName(value, ""); quoted != "" {
 		return flag + "=" + quoted
 	}
 	return flag + " NAME"
@@ -52,4 +51,13 @@ func QuoteForShell(text, placeholder string) string {
 		return placeholder
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// QuoteName is like QuoteForShell, but also returns placeholder if name has an apostrophe. Use it for commands that
+// appear in the log or in JSON, because these double the backslash that escapes the apostrophe.
+func QuoteName(name, placeholder string) string {
+	if strings.Contains(name, "'") {
+		return placeholder
+	}
+	return QuoteForShell(name, placeholder)
 }

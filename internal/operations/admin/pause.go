@@ -50,7 +50,7 @@ func (p *Pause) ResumeCommand() string {
 	case plainName.MatchString(*p.EventType):
 		return "outbox-relay resume --event-type=" + *p.EventType + " --reason WHY"
 	}
-	return "outbox-relay resume --event-type=" + setup.QuoteForShell(*p.EventType, "TYPE") + " --reason WHY"
+	return "outbox-relay resume --event-type=" + setup.QuoteName(*p.EventType, "TYPE") + " --reason WHY"
 }
 
 // PauseChange is a request to pause or resume.

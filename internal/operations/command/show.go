@@ -165,9 +165,9 @@ func printTimeline(w io.Writer, d *admin.Detail) {
 		}
 		switch {
 		case e.Relay != "" && e.ClaimID != "":
-			fmt.Fprintf(w, "      relay %s, claim %s\n", e.Relay, e.ClaimID)
+			fmt.Fprintf(w, "      relay %s, claim %s\n", replaceControls(e.Relay), replaceControls(e.ClaimID))
 		case e.ClaimID != "": // the name of a relay that died is not known
-			fmt.Fprintf(w, "      claim %s\n", e.ClaimID)
+			fmt.Fprintf(w, "      claim %s\n", replaceControls(e.ClaimID))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 )
 
@@ -89,7 +90,7 @@ func (s *server) change(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise collect the response before it sends it on
 	controller := http.NewResponseController(w)
 	sendPart := func(name string, data any) {
-		if err := templates["change"].ExecuteTemplate(w, name, data); err == nil {
+		if err := templates["change"].ExecuteTemplate(escape.Writer{Out: w}, name, data); err == nil {
 			_ = controller.Flush()
 		}
 	}

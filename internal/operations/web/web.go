@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/outbox-relay/outbox-relay/internal/connection"
+	"github.com/outbox-relay/outbox-relay/internal/escape"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/operations/api"
 	"github.com/outbox-relay/outbox-relay/internal/operations/limit"
@@ -215,7 +216,7 @@ func (s *server) render(w http.ResponseWriter, r *http.Request, code int, name s
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = b.WriteTo(w)
+	_, _ = b.WriteTo(escape.Writer{Out: w})
 }
 
 func (s *server) newLayoutData(r *http.Request, view string, data any) *layoutData {
