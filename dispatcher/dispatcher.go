@@ -98,7 +98,7 @@ type Options struct {
 	Trace func(event.Attempt) (traceID string)
 	// AddToReport adds the facts that the dispatcher does not know to the relay's report. It must not block.
 	AddToReport func(*event.Report)
-	// CompareRouting describes how the settings a differ from b, or returns "". It is required with AddToReport.
+	// CompareRouting describes how the settings of two relays differ, or returns "". Set it together with AddToReport.
 	CompareRouting func(a, b *event.Routing) (differences string, changesDestination bool)
 }
 

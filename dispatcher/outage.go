@@ -2,10 +2,13 @@ package dispatcher
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outbox-relay/outbox-relay/internal/chans"
 	"github.com/outbox-relay/outbox-relay/internal/throttle"
@@ -19,7 +22,7 @@ const (
 	maxOutageWait = 800 * time.Millisecond
 )
 
-// outage logs when statements begin to fail, once a minute while they do, when their error has a new code, and when they work again. Only
+// outage logs when statements begin to fail, once a minute while they do, when their error has a new cause, and when they work again. Only
 // one goroutine at a time calls wait and end.
 type outage struct {
 	log      *slog.Logger
@@ -35,7 +38,7 @@ func (o *outage) wait(ctx context.Context, err error) bool {
 	o.lastErr.Store(&err)
 	downFor, wasDown := o.throttle.Age()
 	switch {
-	case !o.throttle.AllowCause(sql.ErrorCode(err)):
+	case !o.throttle.AllowCause(causeOf(err)):
 	case wasDown:
 		o.log.Warn("still waiting for the database", "error", err, "down_for", downFor.Round(time.Second))
 	default:
@@ -43,6 +46,15 @@ func (o *outage) wait(ctx context.Context, err error) bool {
 	}
 	wait := min(max(downFor, minOutageWait), maxOutageWait)
 	return chans.Sleep(ctx, wait-rand.N(wait/2), nil) // random, so that many outboxes do not try at the same moment
+}
+
+// causeOf returns a text that is the same for errors with the same cause, whichever statement has failed.
+func causeOf(err error) string {
+	code := sql.ErrorCode(err)
+	if connectErr, ok := errors.AsType[*pgconn.ConnectError](err); ok && code == "" { // such as an expired certificate
+		return throttle.CauseOf(connectErr)
+	}
+	return code
 }
 
 // end records that the database works.

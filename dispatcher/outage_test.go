@@ -13,16 +13,20 @@ import (
 
 // The name of the server begins to lead to a standby: first the connections break, and then the new ones can't write.
 func TestOutageLogsEachNewCauseOnce(t *testing.T) {
+	_, noSocket := pgconn.Connect(t.Context(), "host=/missing")
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		o := outage{log: slog.New(slog.NewTextHandler(&log, nil))}
 		readOnly := &pgconn.PgError{Code: "25006", Message: "read-only transaction"}
 		for range 3 {
 			o.wait(t.Context(), io.ErrUnexpectedEOF)
+			o.wait(t.Context(), noSocket)
 			o.wait(t.Context(), readOnly)
 		}
-		if said := log.String(); strings.Count(said, "unexpected EOF") != 1 || strings.Count(said, "read-only transaction") != 1 {
-			t.Errorf("the log has:\n%s", said)
+		for _, cause := range []string{"unexpected EOF", "/missing", "read-only transaction"} {
+			if n := len(linesWith(log.String(), cause)); n != 1 {
+				t.Errorf("%d lines have %q:\n%s", n, cause, &log)
+			}
 		}
 	})
 }

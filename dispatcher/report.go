@@ -24,7 +24,8 @@ const lastReportTimeout = 2 * time.Second
 // start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
 func (d *Dispatcher) saveReports(ctx context.Context) {
 	failureLog := throttle.Throttle{Interval: throttle.Once}
-	var settingsLog throttle.Throttle
+	var destinationLog throttle.Throttle
+	policyLog := throttle.Throttle{Interval: throttle.Once}
 	var saved event.Report
 	var savedAt time.Time
 	for wait := d.firstWait(); chans.Sleep(ctx, wait, d.reportNow); {
@@ -47,17 +48,22 @@ func (d *Dispatcher) saveReports(ctx context.Context) {
 			saved = report
 			savedAt = time.Now()
 			failureLog.Reset()
-			d.logOtherSettings(&settingsLog, report.Routing, others)
+			d.logOtherSettings(&destinationLog, &policyLog, report.Routing, others)
 		} else if ctx.Err() == nil && !isOutage && failureLog.AllowError(err) {
 			d.opts.Logger.Warn("report not saved: outbox-relay status can't show how this relay finds its events", "error", err)
 		}
 	}
 }
 
-// logOtherSettings warns of relays that would not send events as this one does.
-func (d *Dispatcher) logOtherSettings(limit *throttle.Throttle, own *event.Routing, others []scanner.OtherRelay) {
+// logOtherSettings warns of relays that would not send events as this one does. destinationLog limits the lines about
+// other destinations, and policyLog those about other settings, which often differ for a while during a roll-out.
+func (d *Dispatcher) logOtherSettings(destinationLog, policyLog *throttle.Throttle, own *event.Routing, others []scanner.OtherRelay) {
 	for i := range others {
-		differences, _ := d.opts.CompareRouting(&others[i].Routing, own)
+		differences, changesDestination := d.opts.CompareRouting(&others[i].Routing, own)
+		limit := policyLog
+		if changesDestination {
+			limit = destinationLog
+		}
 		if differences != "" && limit.AllowCause(differences) {
 			d.opts.Logger.Warn("another relay of this outbox has other settings",
 				"error", "relay "+others[i].Instance+" has "+differences, "see", d.opts.Suggest("outbox-relay status"))

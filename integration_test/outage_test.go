@@ -135,7 +135,8 @@ func (o *outbox) saidLittle(p *process, mark int, part string, outage outage, mi
 		if part == "broker" && (message == gaveUpOutbox || message == ownsOutbox) {
 			limit = 1
 		}
-		if part == "broker" && message == "no connection to RabbitMQ, retrying" || message == "listener is still down" {
+		if part == "broker" && message == "no connection to RabbitMQ, retrying" ||
+			part != "broker" && (message == "listener is still down" || message == "still waiting for the database") {
 			limit = 8 // one for each cause
 		}
 		if outage.setup && strings.HasPrefix(message, "the database is ") {

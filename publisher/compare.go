@@ -12,7 +12,7 @@ import (
 
 // CompareRouting describes each setting in which relay a differs from relay b, such as `--exchange "x", not "outbox"`.
 // It leaves out those that only one of them reports, because the relays may have different versions.
-// changesDestination is true if the two may send an event to different queues.
+// changesDestination is true if the two may send an event to different queues, or under different names of the outbox.
 func CompareRouting(a, b *event.Routing) (text string, changesDestination bool) {
 	var differences []string
 	compare := func(setting, ofA, ofB string) {
@@ -26,12 +26,12 @@ func CompareRouting(a, b *event.Routing) (text string, changesDestination bool) 
 	compare("--exchange", a.Exchange, b.Exchange)
 	compare("--routing-key", normalizeRoutingKey(a.RoutingKey), normalizeRoutingKey(b.RoutingKey))
 	compare("the outbox's name", a.Outbox, b.Outbox)
+	changesDestination = len(differences) > 0 // without the broker, because that is only a guess
 	if usesOtherBroker(a, b) {
 		differences = append(differences, fmt.Sprintf("another RabbitMQ, it seems: %s, not %s "+
 			"(if these are nodes of one cluster, give each relay the URLs of all)",
 			strings.Join(a.Nodes, ", "), strings.Join(b.Nodes, ", ")))
 	}
-	changesDestination = len(differences) > 0
 	for _, flag := range slices.Sorted(maps.Keys(a.Policies)) {
 		if ofB, ok := b.Policies[flag]; ok {
 			compare("--"+flag, a.Policies[flag], ofB)

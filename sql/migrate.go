@@ -95,8 +95,8 @@ func (m *Migrator) Try(ctx context.Context, conn *pgx.Conn) error {
 const appliedByAnother = "schema %s: another process has applied version %d meanwhile"
 
 // lacksTable is the format of the problem of a schema whose table was dropped. Its argument is the quoted schema.
-const lacksTable = "has parts of an outbox, but no table events: restore it from a backup; " +
-	"or delete everything in the schema with `drop schema %s cascade`, and migrate again"
+const lacksTable = "has parts of an outbox, but no table events: rename it back, or restore it from a backup; " +
+	"in a test database you can delete everything in the schema with `drop schema %s cascade`, and migrate again"
 
 // applyMissing applies the missing migrations. In an upgrade each has a transaction of its own, so that it keeps its locks only briefly.
 func (m *Migrator) applyMissing(ctx context.Context, conn *pgx.Conn) error {

@@ -55,10 +55,12 @@ func (t *Throttle) AllowCause(cause string) bool {
 	return true
 }
 
-// AllowError is like AllowCause for errors that may have no code. Errors have the same cause if their texts differ
-// only in numbers, such as ports and durations.
-func (t *Throttle) AllowError(err error) bool {
-	return t.AllowCause(strings.Join(strings.FieldsFunc(err.Error(), unicode.IsDigit), ""))
+// AllowError is like AllowCause, for errors that may have no code.
+func (t *Throttle) AllowError(err error) bool { return t.AllowCause(CauseOf(err)) }
+
+// CauseOf returns the text of an error without its numbers, because ports and durations differ with each attempt.
+func CauseOf(err error) string {
+	return strings.Join(strings.FieldsFunc(err.Error(), unicode.IsDigit), "")
 }
 
 // Age returns the time since the problem began. exists is false if Allow was not called after the last Reset.

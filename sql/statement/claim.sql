@@ -52,7 +52,7 @@ with ended as materialized (
 ), claimed as (
   -- 5. Claim the locked events. If an event's last claim has not ended, that attempt goes on. claim_expires_at tells that, and not the
   -- status, which people change by hand. If that claim was another relay's, this is a takeover: the upper 32 bits of a term name the relay.
-  -- A new attempt has no takeovers, even if they had made the event DEAD before somebody made it PENDING.
+  -- A new attempt resets takeovers, so that a DEAD event is sent if somebody makes it PENDING by hand.
   update only {{.schema}}.events e
   set {{template "set_claim.sql"}},
       attempts = attempts + (claim_expires_at is null)::int,

@@ -57,7 +57,7 @@ func TestReportOfAStandby(t *testing.T) {
 		if test.want == "" && len(found) > 0 || test.want != "" && (len(found) != 1 || !strings.Contains(found[0].Describe(), test.want)) {
 			t.Errorf("%s: %+v, want %q", name, found, test.want)
 		}
-		wantFailure := slices.Contains([]string{"vhost", "routing key", "name", "other broker"}, name)
+		wantFailure := slices.Contains([]string{"vhost", "routing key", "name"}, name)
 		if len(found) > 0 && (found[0].Level == setup.Failure) != wantFailure {
 			t.Errorf("%s: the level is %s", name, found[0].Level)
 		}
