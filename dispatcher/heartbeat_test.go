@@ -12,6 +12,7 @@ func TestFailedHeartbeatIsRetried(t *testing.T) {
 		s.start("standby", scanEvery(time.Minute))
 		owner.setFault(failing("heartbeat"))
 		for hasFailed := false; !hasFailed; {
+			s.wantOwners("owner")
 			hasFailed = owner.statementsDuring(func() { time.Sleep(30 * time.Millisecond) })["heartbeat"] > 0
 		}
 		time.Sleep(2 * statementTime)

@@ -17,9 +17,6 @@ const (
 	idleReportInterval = time.Hour
 )
 
-// lastReportTimeout is the longest time by which the last report delays a stop.
-const lastReportTimeout = 2 * time.Second
-
 // saveReports saves the relay's report about itself, for `outbox-relay status`, until ctx is done. It does so more often just after the
 // start, because people look then, and at once if the scan interval changes, or if notifications begin or cease to fail.
 func (d *Dispatcher) saveReports(ctx context.Context) {
@@ -99,7 +96,7 @@ func (d *Dispatcher) saveLastReport(ctx context.Context) {
 	if report.State != nil {
 		report.State.HasStopped = true
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastReportTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
 	if _, err := d.table.SaveReport(ctx, report); err != nil {
 		d.opts.Logger.Debug("last report not saved", "error", err)

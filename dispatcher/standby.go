@@ -13,8 +13,11 @@ import (
 const (
 	// answerTimeout is how long a standby waits for a heartbeat after it has asked for one.
 	answerTimeout = ownerTimeout / 2
-	// slowLookFactor times the duration of a slow look is the extra time that the owner gets (see extraTime).
+	// slowLookFactor is how many seconds more the owner gets for each second by which a look was too slow.
 	slowLookFactor = 4
+	// handoverTimeout is the timeout for giving up the outbox, for notifying other relays, and for the last report. It
+	// includes the wait for a connection, and all outboxes need one when the relay stops.
+	handoverTimeout = 5 * time.Second
 )
 
 // standby is the state of a relay that waits for the outbox. docs/ownership.md explains when it takes over.
@@ -119,10 +122,7 @@ func (s *standby) mayTakeOver(lookedAt time.Time) bool {
 // be late, too. Without extra time, two overloaded relays would take outboxes from each other again and again, and the
 // statements of these takeovers would keep them overloaded.
 func extraTime(lookTook time.Duration) time.Duration {
-	if lookTook < heartbeatInterval {
-		return 0
-	}
-	return slowLookFactor * lookTook
+	return slowLookFactor * max(lookTook-heartbeatInterval, 0)
 }
 
 // takeOver tries to replace the owner, which may be this relay in its last term, or none.
@@ -221,9 +221,9 @@ func (d *Dispatcher) awaitBroker(ctx context.Context) bool {
 
 // resign gives up the outbox, and tells the standbys. If that fails, they take over when the last heartbeat has expired.
 func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
-	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
+	resignCtx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	if ok, _ := d.table.Resign(ctx, id); ok {
+	if ok, _ := d.table.Resign(resignCtx, id); ok {
 		d.believesItOwns = false
 		d.opts.Logger.Info("this relay has given up the outbox")
 		d.notifyOthers(ctx)
@@ -232,7 +232,7 @@ func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 
 // notifyOthers makes the owner write a heartbeat, and the standbys look at the owner. It reports whether the notification was sent.
 func (d *Dispatcher) notifyOthers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
 	err := d.listener.NotifyOthers(ctx)
 	if err != nil {

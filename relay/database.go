@@ -78,7 +78,7 @@ func (r *Relay) serveDatabase(ctx context.Context, d *database) (err error) {
 			Connect: func(ctx context.Context) (*pgx.Conn, error) {
 				return connection.Open(ctx, cmp.Or(d.listenConfig, d.poolConfig))
 			},
-			UseConn: d.pool.UseForListener, UseOutboxConn: d.pool.Use,
+			UseConn: d.pool.Use, UseOutboxConn: d.pool.UseForOutbox,
 			Logger: r.logger("database", fmt.Sprintf("%s:%d/%s", c.Host, c.Port, c.Database)).With("component", "listener"),
 		})
 		d.startListening = sync.OnceFunc(func() { connections.Go(func() { d.listener.Run(connectionsCtx) }) })

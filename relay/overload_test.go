@@ -10,8 +10,8 @@ import (
 	"github.com/outbox-relay/outbox-relay/relay"
 )
 
-// With this round trip, the heartbeats of the busy outboxes alone need more connections than a relay has. The limits
-// count statements and not time, so they hold on a slow machine, too.
+// With this round trip, the heartbeats of the busy outboxes alone need more connections than a relay has. An event needs about
+// seven statements. The limit is far above that, because a slow machine writes more heartbeats meanwhile.
 //
 //test:slow waits for many slow statements
 func TestOverloadedRelayCatchesUp(t *testing.T) {

@@ -17,8 +17,8 @@ const (
 	growInterval = time.Second
 )
 
-// acquire takes a slot and its connection, and connects if necessary. Unless it returns an error, the caller has to
-// release both.
+// acquire takes a slot and its connection, and connects if necessary. If that fails, it waits for one of the open
+// connections, if there are any. Unless it returns an error, the caller has to release both.
 func (p *pool) acquire(ctx context.Context, request slotRequest) (*slot, *pgxpool.Conn, error) {
 	for {
 		s, err := p.take(ctx, request)
@@ -47,19 +47,24 @@ func (p *pool) recordAttempt(err error) {
 	p.connectErr, p.attemptedAt = err, time.Now()
 }
 
-// usableSlots returns a new list of the slots that are connected, or that may connect now. The caller holds p.mu.
-func (p *pool) usableSlots(now time.Time) []*slot {
-	if p.connectErr != nil {
-		connected := slices.DeleteFunc(slices.Clone(p.slots), func(s *slot) bool { return !s.isConnected() })
-		interval := growInterval
-		if len(connected) == 0 {
-			interval = reconnectInterval
-		}
-		if now.Sub(p.attemptedAt) < interval {
-			return connected
+// usableSlots returns the slots that statements may use. After a failed attempt to connect, these are only the
+// connected ones. If the next attempt is due, forAttempt contains the others. The caller holds p.mu.
+func (p *pool) usableSlots(now time.Time) (usable, forAttempt []*slot) {
+	if p.connectErr == nil {
+		return p.slots, nil
+	}
+	interval := reconnectInterval
+	for _, s := range p.slots {
+		if s.isConnected() {
+			usable, interval = append(usable, s), growInterval
+		} else {
+			forAttempt = append(forAttempt, s)
 		}
 	}
-	return slices.Clone(p.slots)
+	if now.Sub(p.attemptedAt) < interval {
+		return usable, nil
+	}
+	return usable, forAttempt
 }
 
 // failWaiters ends all waits with the error of the last attempt to connect. The caller holds p.mu.

@@ -34,6 +34,8 @@ func openWithLimit(t *testing.T, table *table, limit int) (db *Database, role st
 }
 
 func execOn(ctx context.Context, db *Database, statement string) error {
+	ctx, cancel := context.WithTimeout(ctx, stacktest.Timeout)
+	defer cancel()
 	return db.Use(ctx, func(conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, statement).Close() })
 }
 
@@ -78,7 +80,6 @@ func TestAttemptsToConnectDoNotGrowWithTheStatements(t *testing.T) {
 	}
 }
 
-// The time can only be longer on a slow machine, so the test does not ask whether the statement has ended in time.
 func TestStatementIsNotInterruptedAsSoonAsItsContextEnds(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)

@@ -103,17 +103,17 @@ func ClosePool(pool *pgxpool.Pool) {
 	}
 }
 
-// Use calls use with a connection, and returns its error. For statements on the tables of an outbox call [Scanner.Check] instead.
+// Use calls use with a connection, and returns its error. It is for the few statements that serve all outboxes, such as
+// the listener's check. These have their own share of the connections.
 //
 // If the connection is lost or gives no answer for long, Use replaces all connections, because each would make another statement fail.
 func (d *Database) Use(ctx context.Context, use func(*pgx.Conn) error) error {
-	return d.use(ctx, slotRequest{kind: kindEvents}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
+	return d.use(ctx, slotRequest{kind: kindDatabase}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
 }
 
-// UseForListener is like Use, for the listener's checks and pings. They have their own share of the connections, so
-// they do not queue behind the statements of the outboxes.
-func (d *Database) UseForListener(ctx context.Context, use func(*pgx.Conn) error) error {
-	return d.use(ctx, slotRequest{kind: kindListener}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
+// UseForOutbox is like Use, for the notifications between the relays of one outbox. These queue with the heartbeats.
+func (d *Database) UseForOutbox(ctx context.Context, use func(*pgx.Conn) error) error {
+	return d.use(ctx, slotRequest{kind: kindHeartbeat}, func(conn *pgx.Conn, _ bool) error { return use(conn) })
 }
 
 // homeOf returns the home of the outbox in a schema (see [pool]), or nil. Behind a pooler there is none, because nothing is prepared.

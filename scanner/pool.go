@@ -1,7 +1,6 @@
 package scanner
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -19,8 +18,8 @@ const (
 	// slowAfter is the time after which a statement is slow, so that others no longer wait for its connection. If it were shorter, ordinary
 	// statements would be slow on a busy machine. It is below lockTimeout, so that a statement that waits for a lock is slow.
 	slowAfter = 40 * time.Millisecond
-	// awayPenalty is how much later a statement counts as having arrived if it would run away from its home. Otherwise,
-	// under full load, most statements would run away from home, and planning them would add to the load.
+	// awayPenalty is how much longer a statement must have waited to get a slot before those whose home that is. Without
+	// it, most statements would run away from home under full load, and planning them would add to the load.
 	awayPenalty = time.Second
 )
 
@@ -170,48 +169,41 @@ func (p *pool) freeWhenIdle(s *slot) {
 func (p *pool) assignFreeSlots() {
 	for len(p.queues) > 0 {
 		now := time.Now()
-		usable := p.usableSlots(now)
-		if len(usable) == 0 {
+		usable, forAttempt := p.usableSlots(now)
+		if len(usable)+len(forAttempt) == 0 {
 			p.failWaiters()
 			return
 		}
-		w, s := p.nextWaiter(slices.DeleteFunc(usable, (*slot).isTaken), now)
-		if w == nil {
-			p.recheck.Reset(p.timeUntilSlow(now))
-			return
+		next, ok := p.nextAssignment(usable, now)
+		if !ok {
+			if next, ok = p.nextAssignment(forAttempt, now); !ok {
+				p.recheck.Reset(p.timeUntilSlow(now))
+				return
+			}
+			p.attemptedAt = now
 		}
+		s, w := next.slot, next.waiter
 		p.dequeue(w)
 		s.takenAt, s.takenBy, s.servedAt[w.kind] = now, w.kind, now
 		p.used[w.kind]++
-		if p.connectErr != nil && !s.isConnected() {
-			p.attemptedAt = now
-		}
 		w.got <- s
 	}
 }
 
-// nextWaiter returns the waiter that goes next and its slot, or nil if all have to wait. The caller holds p.mu.
-func (p *pool) nextWaiter(free []*slot, now time.Time) (next *waiter, nextSlot *slot) {
-	var nextPriority float64
-	var nextArrival time.Time
-	for _, queue := range p.queues {
-		w := queue[0]
-		if !p.mayTake(w.kind, len(free)) {
+// nextAssignment returns the waiter that goes next, with one of the given slots. ok is false if all have to wait. The
+// caller holds p.mu.
+func (p *pool) nextAssignment(slots []*slot, now time.Time) (next assignment, ok bool) {
+	free := slices.DeleteFunc(slices.Clone(slots), (*slot).isTaken)
+	for request, queue := range p.queues {
+		if !p.mayTake(request.kind, len(free)) {
 			continue
 		}
-		s, arrival := w.choose(free, now), w.arrivedAt
-		if s == nil {
-			continue
-		}
-		if w.home != nil && w.home != s {
-			arrival = arrival.Add(awayPenalty)
-		}
-		priority := s.priority(w.kind, now)
-		if next == nil || cmp.Or(cmp.Compare(nextPriority, priority), arrival.Compare(nextArrival)) < 0 {
-			next, nextSlot, nextPriority, nextArrival = w, s, priority, arrival
+		a := assignment{queue[0].choose(free, now), queue[0]}
+		if a.slot != nil && (!ok || a.goesBefore(next, now)) {
+			next, ok = a, true
 		}
 	}
-	return next, nextSlot
+	return next, ok
 }
 
 // choose returns the free slot that w would take, or nil if it waits for its home. The caller holds pool.mu.

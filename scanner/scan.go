@@ -69,8 +69,8 @@ func (s *Scanner) FindParked(ctx context.Context, cause WaitsFor, after string) 
 // waited for a connection or for a locked table does not count.
 func (s *Scanner) ScanDuration() time.Duration { return time.Duration(s.scanDuration.Load()) }
 
-// querySlowly executes a statement of a scan, like the function of query. The scan's timeout begins only when the
-// statement has a connection, because it may have to wait for the slow scans of other outboxes.
+// querySlowly executes a statement of a scan, and repeats it while the table is locked. The scan's timeout begins when
+// the statement has a connection, because it may have to wait for the slow scans of other outboxes.
 func (s *Scanner) querySlowly(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
 	ctx, cancel := context.WithTimeout(ctx, maxScanTimeout)
 	defer cancel()

@@ -3,6 +3,7 @@ package scanner
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,13 +16,14 @@ import (
 
 // occupyAll keeps as many connections in use as a kind can get, until the test ends.
 func occupyAll(t *testing.T, p *pool, k kind) {
-	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		s, err := p.take(ctx, slotRequest{kind: k})
-		cancel()
-		if err != nil {
-			return
-		}
+	mayTake := func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.mayTake(k, len(slices.DeleteFunc(slices.Clone(p.slots), (*slot).isTaken)))
+	}
+	for mayTake() {
+		s, err := p.take(t.Context(), slotRequest{kind: k})
+		check(t, err)
 		t.Cleanup(func() { p.release(s) })
 	}
 }
@@ -87,7 +89,8 @@ func TestSlowStatementsOfOneKindStopNoOtherKind(t *testing.T) {
 		{kindEvents, func() error { _, err := o.Mark(ctx, term, []*Mark{{Status: event.Published}}); return err }},
 		{kindHeartbeat, func() error { return o.Heartbeat(ctx, term, time.Second) }},
 		{kindHeartbeat, func() error { _, err := o.ReadOwner(ctx); return err }},
-		{kindListener, func() error { return o.db.UseForListener(ctx, func(*pgx.Conn) error { return nil }) }},
+		{kindHeartbeat, func() error { return o.db.UseForOutbox(ctx, func(*pgx.Conn) error { return nil }) }},
+		{kindDatabase, func() error { return o.db.Use(ctx, func(*pgx.Conn) error { return nil }) }},
 		{kindScan, func() error { _, err := o.Scan(ctx, &o.request.CommonArgs); return err }},
 		{kindPrune, func() error { _, _, err := o.Prune(ctx); return err }},
 		{kindMonitoring, func() error { _, err := o.ReadGauges(ctx); return err }},

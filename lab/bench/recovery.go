@@ -108,6 +108,8 @@ func (r *recoveryRun) run(ctx context.Context, causes []overloadCause) (err erro
 	stopWriting, stopScraping := startBackground(ctx, r.write), startBackground(ctx, r.scrape)
 	r.meanDelay(ctx, 4*recoveryWindow) // the warm-up
 	before := r.meanDelay(ctx, 2*recoveryWindow)
+	name := r.layout.part(overloadCause{name: "calm"})
+	sb.bench.report.add(name+", mean delay", "ms", before, 0, atMost(kit.Milliseconds(8*recoveryRoundTrip)))
 	for _, c := range causes {
 		if err == nil {
 			err = r.measure(ctx, c, before)
