@@ -44,7 +44,7 @@ type Broker interface {
 // Table is the outbox in PostgreSQL. [scanner.Scanner] implements it, and describes the methods.
 type Table interface {
 	ReadOwner(ctx context.Context) (scanner.Owner, error)
-	TakeOver(ctx context.Context, previous, term scanner.Term, validFor time.Duration) (ok bool, err error)
+	TakeOver(ctx context.Context, previous scanner.Owner, term scanner.Term, validFor time.Duration) (ok bool, err error)
 	IsConnected(ctx context.Context, instance string) (bool, error)
 	Heartbeat(ctx context.Context, term scanner.Term, validFor time.Duration) error
 	Resign(ctx context.Context, term scanner.Term) (ok bool, err error)

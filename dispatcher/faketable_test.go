@@ -106,9 +106,10 @@ func (s *fakeSession) ReadOwner(ctx context.Context) (owner scanner.Owner, err e
 	return owner, err
 }
 
-func (s *fakeSession) TakeOver(ctx context.Context, previous, term scanner.Term, validFor time.Duration) (ok bool, err error) {
+func (s *fakeSession) TakeOver(ctx context.Context, previous scanner.Owner, term scanner.Term, validFor time.Duration) (ok bool, err error) {
 	err = s.execute(ctx, "take over", func() error {
-		ok = s.owner.Term == 0 || s.owner.Term == previous
+		hasRecovered := s.owner.Heartbeat != previous.Heartbeat && !s.expiresAt.Before(time.Now())
+		ok = s.owner.Term == 0 || s.owner.Term == previous.Term && (term.IsOfSameRelay(previous.Term) || !hasRecovered)
 		if !ok {
 			return nil
 		}

@@ -28,9 +28,11 @@ func TestSlowResultOfALookDoesNotCountAgainstTheOwner(t *testing.T) {
 		const lookDelay = 200 * time.Millisecond
 		owner := s.start("owner")
 		owner.setFault(frozenUntil(time.Now().Add(lookDelay + ownerTimeout - 10*time.Millisecond)))
-		s.start("standby", func(s *settings) { s.lookDelay = lookDelay })
-		time.Sleep(time.Minute)
-		s.wantOwners("owner")
+		standby := s.start("standby", func(s *settings) { s.lookDelay = lookDelay })
+		standby.stop()
+		if standby.session.statements["take over"] > 0 {
+			t.Error("the standby has tried to take over")
+		}
 	})
 }
 

@@ -135,7 +135,7 @@ func (s *standby) takeOver(ctx context.Context) (ok bool, err error) {
 	if keepsOutage {
 		validFor = s.validityWhileFailing()
 	}
-	if ok, err = s.table.TakeOver(ctx, s.owner.Term, s.id, validFor); !ok {
+	if ok, err = s.table.TakeOver(ctx, s.owner, s.id, validFor); !ok {
 		return false, err
 	}
 	s.believesItOwns = true

@@ -133,7 +133,7 @@ func (t *table) ownWith(s *Scanner, term Term) *owner {
 	stacktest.Eventually(t.tb, "the takeover succeeds", func() bool {
 		previous, err := s.ReadOwner(t.tb.Context())
 		check(t.tb, err)
-		ok, err := s.TakeOver(t.tb.Context(), previous.Term, term, time.Minute)
+		ok, err := s.TakeOver(t.tb.Context(), previous, term, time.Minute)
 		check(t.tb, err)
 		return ok
 	})

@@ -41,11 +41,15 @@ func (s *Scanner) ReadOwner(ctx context.Context) (Owner, error) {
 	return owners[0], nil
 }
 
-// TakeOver begins a term, and writes its first heartbeat, which expires after validFor. It returns false if another relay was quicker, or if a
-// statement of the previous term is still running. If that statement waits for its relay, TakeOver ends its session, so that the next call
-// succeeds.
-func (s *Scanner) TakeOver(ctx context.Context, previous, term Term, validFor time.Duration) (ok bool, err error) {
-	args := namedArgs{"previous": previous, "term": term, "relay": s.opts.Instance, "valid_for": validFor}
+// TakeOver begins a term, and writes its first heartbeat, which expires after validFor. previous is the result of
+// ReadOwner. TakeOver returns false if another relay was quicker, if the owner has written a valid heartbeat meanwhile,
+// or if a statement of the previous term is still running. If that statement waits for its relay, TakeOver ends its
+// session, so that the next call succeeds.
+func (s *Scanner) TakeOver(ctx context.Context, previous Owner, term Term, validFor time.Duration) (ok bool, err error) {
+	args := namedArgs{
+		"previous": previous.Term, "previous_heartbeat": previous.Heartbeat,
+		"term": term, "relay": s.opts.Instance, "valid_for": validFor,
+	}
 	ids, err := queryAll(ctx, s.queryOnce(kindEvents), pgx.RowTo[string], s.statements.TakeOver, args)
 	if isLockTimeout(err) {
 		_, err = exec(ctx, s.queryOnce(kindEvents), s.statements.EndFrozenOwner, nil)

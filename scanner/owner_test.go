@@ -28,15 +28,38 @@ func TestRelayIsConnectedWhileItHasASession(t *testing.T) {
 	}
 }
 
+func readOwner(t *testing.T, s *Scanner) Owner {
+	t.Helper()
+	owner, err := s.ReadOwner(t.Context())
+	check(t, err)
+	return owner
+}
+
+// Under overload a takeover can wait for a connection for seconds. An owner that keeps failing writes heartbeats that
+// have expired already.
+func TestValidHeartbeatAfterTheLookPreventsTheTakeover(t *testing.T) {
+	t.Parallel()
+	table := newTable(t)
+	owner, standby := table.own(), table.scanner(defaults())
+	seen := readOwner(t, standby)
+	for _, validFor := range []time.Duration{time.Hour, -time.Second} {
+		check(t, owner.Heartbeat(t.Context(), owner.request.Term, validFor))
+		if ok, err := standby.TakeOver(t.Context(), seen, FirstTerm(), time.Hour); ok != (validFor < 0) || err != nil {
+			t.Errorf("after a heartbeat that is valid for %s: %t, %v", validFor, ok, err)
+		}
+	}
+}
+
 func TestOnlyOneRelayTakesOver(t *testing.T) {
 	t.Parallel()
 	table := newTable(t)
 	first, s := table.own(), table.scanner(defaults())
-	term := FirstTerm()
+	term, seen := FirstTerm(), readOwner(t, s)
 	for _, c := range []struct {
-		previous, next Term
-		want           bool
-	}{{0, term, false}, {first.request.Term, term, true}, {first.request.Term, FirstTerm(), false}} {
+		previous Owner
+		next     Term
+		want     bool
+	}{{Owner{}, term, false}, {seen, term, true}, {seen, FirstTerm(), false}} {
 		if ok, err := s.TakeOver(t.Context(), c.previous, c.next, time.Hour); ok != c.want || err != nil {
 			t.Errorf("%+v: %t, %v", c, ok, err)
 		}
@@ -95,7 +118,7 @@ func TestTakeoverWaitsForARunningClaim(t *testing.T) {
 	stacktest.Eventually(t, "the claim runs", func() bool {
 		return one[bool](table, "select count(*) > 0 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'")
 	})
-	if ok, err := s.TakeOver(t.Context(), old.request.Term, FirstTerm(), time.Minute); ok || err != nil {
+	if ok, err := s.TakeOver(t.Context(), readOwner(t, s), FirstTerm(), time.Minute); ok || err != nil {
 		t.Errorf("the takeover returns %t, %v", ok, err)
 	}
 	table.exec("delete from slow")
