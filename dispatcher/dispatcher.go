@@ -80,7 +80,7 @@ type Options struct {
 	ScanInterval time.Duration // time between two scans
 	BatchSize    int           // maximum number of events in one claim
 	Policy       Policy
-	Grace        time.Duration // maximum time from the end of Run's context until Run returns
+	Grace        time.Duration // maximum time from the end of Run's context until Run gives up its statements
 	Budget       *Budget
 	Logger       *slog.Logger
 	Metrics      *Metrics
@@ -183,7 +183,7 @@ func (d *Dispatcher) ReportNow() { chans.Signal(d.reportNow) }
 func (d *Dispatcher) DatabaseError() error { return d.outage.err() }
 
 // Run stands by or moves events until ctx is done. Then it claims no more events, waits for the outstanding confirms, makes unconfirmed
-// events PENDING again, gives up the outbox, and returns within Options.Grace. It returns the number of events whose outcome could not be
+// events PENDING again, gives up the outbox, and returns. Options.Grace limits that. It returns the number of events whose outcome could not be
 // written in time. The next owner sends these again.
 func (d *Dispatcher) Run(ctx context.Context) (unmarked int) {
 	graceCtx, cancel := withGrace(ctx, d.opts.Grace)
