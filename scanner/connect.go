@@ -47,24 +47,37 @@ func (p *pool) recordAttempt(err error) {
 	p.connectErr, p.attemptedAt = err, time.Now()
 }
 
-// usableSlots returns the slots that statements may use. After a failed attempt to connect, these are only the
-// connected ones. If the next attempt is due, forAttempt contains the others. The caller holds p.mu.
-func (p *pool) usableSlots(now time.Time) (usable, forAttempt []*slot) {
-	if p.connectErr == nil {
-		return p.slots, nil
+// slotsAfterFailure returns the slots that statements may use after a failed attempt to connect, and begins the next
+// attempt if it is due. While there are connections, statements use only those. Otherwise a statement makes the
+// attempt. The caller holds p.mu.
+func (p *pool) slotsAfterFailure(now time.Time) []*slot {
+	connected := slices.DeleteFunc(slices.Clone(p.slots), func(s *slot) bool { return !s.isConnected() })
+	switch sinceAttempt := now.Sub(p.attemptedAt); {
+	case len(connected) == 0 && sinceAttempt >= reconnectInterval:
+		p.attemptedAt = now
+		return p.slots
+	case sinceAttempt >= growInterval:
+		p.attemptedAt = now
+		p.connectInBackground()
 	}
-	interval := reconnectInterval
-	for _, s := range p.slots {
-		if s.isConnected() {
-			usable, interval = append(usable, s), growInterval
-		} else {
-			forAttempt = append(forAttempt, s)
-		}
+	return connected
+}
+
+// connectInBackground tries to open one more connection. No statement waits for that, because it will probably fail,
+// and may take long. The caller holds p.mu.
+func (p *pool) connectInBackground() {
+	i := slices.IndexFunc(p.slots, func(s *slot) bool { return !s.isTaken() && !s.isConnected() })
+	if i < 0 {
+		return
 	}
-	if now.Sub(p.attemptedAt) < interval {
-		return usable, nil
-	}
-	return usable, forAttempt
+	s := p.slots[i]
+	s.takenAt = time.Now()
+	p.connecting.Go(func() {
+		p.recordAttempt(s.conn.AcquireFunc(context.Background(), func(*pgxpool.Conn) error { return nil }))
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.freeWhenIdle(s)
+	})
 }
 
 // failWaiters ends all waits with the error of the last attempt to connect. The caller holds p.mu.

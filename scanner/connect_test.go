@@ -94,3 +94,25 @@ func TestStatementIsNotInterruptedAsSoonAsItsContextEnds(t *testing.T) {
 		t.Errorf("the statement has returned %v after %s", err, time.Since(cancelledAt))
 	}
 }
+
+func TestSlowScansLeaveAConnectionWithinALimit(t *testing.T) {
+	t.Parallel()
+	db, _, _ := openWithLimit(t, newTable(t), 2)
+	p := db.pool
+	for _, s := range p.slots[:3] {
+		p.recordAttempt(s.conn.Ping(t.Context()))
+	}
+	if p.connectErr == nil {
+		t.Fatal("the third connection was not refused")
+	}
+	p.attemptedAt = time.Time{} // the next attempt is due
+	first, err := p.take(t.Context(), slotRequest{kind: kindScan})
+	check(t, err)
+	defer p.release(first)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*slowAfter)
+	defer cancel()
+	if second, err := p.take(ctx, slotRequest{kind: kindScan}); err == nil {
+		p.release(second)
+		t.Error("scans have got both connections")
+	}
+}

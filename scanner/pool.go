@@ -33,7 +33,8 @@ const (
 // for this one time. If several statements could run, their kinds alternate (see [shares]), and within a kind the
 // one that has waited longest goes first.
 type pool struct {
-	slots []*slot // the spare ones come first
+	slots      []*slot        // the spare ones come first
+	connecting sync.WaitGroup // the goroutines of connectInBackground
 
 	mu      sync.Mutex
 	homes   map[string]*slot          // by schema
@@ -169,18 +170,18 @@ func (p *pool) freeWhenIdle(s *slot) {
 func (p *pool) assignFreeSlots() {
 	for len(p.queues) > 0 {
 		now := time.Now()
-		usable, forAttempt := p.usableSlots(now)
-		if len(usable)+len(forAttempt) == 0 {
+		usable := p.slots
+		if p.connectErr != nil {
+			usable = p.slotsAfterFailure(now)
+		}
+		if len(usable) == 0 {
 			p.failWaiters()
 			return
 		}
 		next, ok := p.nextAssignment(usable, now)
 		if !ok {
-			if next, ok = p.nextAssignment(forAttempt, now); !ok {
-				p.recheck.Reset(p.timeUntilSlow(now))
-				return
-			}
-			p.attemptedAt = now
+			p.recheck.Reset(p.timeUntilSlow(now))
+			return
 		}
 		s, w := next.slot, next.waiter
 		p.dequeue(w)
@@ -243,4 +244,5 @@ func (p *pool) close() {
 		closing.Go(func() { ClosePool(s.conn) })
 	}
 	closing.Wait()
+	p.connecting.Wait() // closing a slot cancels its attempt
 }

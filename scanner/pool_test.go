@@ -65,7 +65,8 @@ func TestOneOfManyOutboxesKeepsItsPlansOnOneConnection(t *testing.T) {
 
 func TestOutboxWhoseHomeCannotConnectUsesAnotherConnection(t *testing.T) {
 	t.Parallel()
-	db, _, _ := openWithLimit(t, newTable(t), 1)
+	table := newTable(t)
+	db, role, _ := openWithLimit(t, table, 1)
 	s := New(db, defaults())
 
 	addOutboxes(db.pool)
@@ -76,6 +77,12 @@ func TestOutboxWhoseHomeCannotConnectUsesAnotherConnection(t *testing.T) {
 		t.Errorf("session %d, want %d", pid, onlyPID)
 	}
 	check(t, db.Use(t.Context(), func(conn *pgx.Conn) error { return conn.Ping(t.Context()) }))
+
+	table.exec("alter role " + role + " connection limit -1")
+	stacktest.Eventually(t, "the outbox is back at its home", func() bool {
+		_, isPrepared := backendOf(t, New(db, other))
+		return isPrepared && db.homeOf("other").isConnected()
+	})
 }
 
 // pgx goes on connecting after the statement has given up. The next statement must not wait for that.
