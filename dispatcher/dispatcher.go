@@ -86,7 +86,7 @@ type Options struct {
 	Metrics      *Metrics
 
 	// IntervalStart is a time, past or future, at which a scan interval begins. The default is the call of New. Outboxes
-	// with different values do not run their regular statements at the same moment, even if their terms begin together.
+	// with different values do not scan or write idle heartbeats at the same moment, even if their terms begin together.
 	IntervalStart time.Time
 
 	// CheckSetup is called at the start of each term, and when the scan has found events without a notification. It must not block.
@@ -164,7 +164,7 @@ func (d *Dispatcher) restOfInterval(at time.Time) time.Duration {
 	return rest
 }
 
-// firstWait returns the time until the first report or pruning, which many outboxes should not do at the same moment.
+// firstWait returns the time until the first report or pruning, so that these are staggered when the relay starts.
 func (d *Dispatcher) firstWait() time.Duration {
 	return time.Second + max(time.Until(d.opts.IntervalStart), 0)
 }

@@ -29,7 +29,7 @@ func TestSlowResultOfALookDoesNotCountAgainstTheOwner(t *testing.T) {
 		owner := s.start("owner")
 		owner.setFault(frozenUntil(time.Now().Add(lookDelay + ownerTimeout - 10*time.Millisecond)))
 		standby := s.start("standby", func(s *settings) { s.lookDelay = lookDelay })
-		standby.stop()
+		standby.stop() // start has let it run for three seconds
 		if standby.session.statements["take over"] > 0 {
 			t.Error("the standby has tried to take over")
 		}
@@ -47,4 +47,18 @@ func TestStandbyExpectsAHeartbeatAfterItsListenerWasDown(t *testing.T) {
 		standby.listener.setDown(false)
 		s.wantPublishedAfter(3 * time.Second)
 	})
+}
+
+func TestSlightlySlowLookHardlyDelaysATakeover(t *testing.T) {
+	for _, moment := range moments() {
+		simulate(t, func(s *simulation) {
+			owner, standby := s.start("owner"), s.start("standby")
+			s.trickle("test", 10*time.Millisecond, time.Second+moment)
+			owner.setFault(failing())
+			s.insert(1, "test")
+			time.Sleep(ownerTimeout - heartbeatInterval)
+			standby.setFault(slow(heartbeatInterval+50*time.Millisecond, "read owner"))
+			s.wantPublishedAfter(2 * time.Second)
+		})
+	}
 }

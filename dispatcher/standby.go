@@ -15,9 +15,9 @@ const (
 	answerTimeout = ownerTimeout / 2
 	// slowLookFactor is how many seconds more the owner gets for each second by which a look was too slow.
 	slowLookFactor = 4
-	// handoverTimeout is the timeout for giving up the outbox, for notifying other relays, and for the last report. It
+	// handoverTimeout is the timeout for giving up the outbox, for telling the standbys, and for the last report. It
 	// includes the wait for a connection, and all outboxes need one when the relay stops.
-	handoverTimeout = 5 * time.Second
+	handoverTimeout = 4 * time.Second
 )
 
 // standby is the state of a relay that waits for the outbox. docs/ownership.md explains when it takes over.
@@ -83,7 +83,7 @@ func (s *standby) look(ctx context.Context) (isOwner bool, err error) {
 	// The owner usually gets the same notifications, and then writes a heartbeat unasked. It does not know that a standby has just come.
 	isFirstLook := previous.Term == 0
 	if s.expectsHeartbeat() && s.askedAt.IsZero() && (isFirstLook || lookedAt.Sub(s.expectedSince) >= ownerTimeout-answerTimeout) {
-		if s.notifyOthers(ctx) {
+		if s.notifyOthers(ctx, ownerTimeout) {
 			s.askedAt = time.Now()
 		}
 	}
@@ -226,13 +226,13 @@ func (d *Dispatcher) resign(ctx context.Context, id scanner.Term) {
 	if ok, _ := d.table.Resign(resignCtx, id); ok {
 		d.believesItOwns = false
 		d.opts.Logger.Info("this relay has given up the outbox")
-		d.notifyOthers(ctx)
+		d.notifyOthers(ctx, handoverTimeout)
 	}
 }
 
 // notifyOthers makes the owner write a heartbeat, and the standbys look at the owner. It reports whether the notification was sent.
-func (d *Dispatcher) notifyOthers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+func (d *Dispatcher) notifyOthers(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := d.listener.NotifyOthers(ctx)
 	if err != nil {

@@ -1,6 +1,6 @@
 -- Begins the term @term of the relay @relay, if the outbox has no owner, or still has the term @previous. Returns the outbox's id if so.
--- Another relay keeps the outbox if it has written a valid heartbeat since @previous_heartbeat. The upper 32 bits of a
--- term name the relay.
+-- If the owner is another relay, its heartbeat must still be @previous_heartbeat, or have expired. The upper 32 bits of
+-- a term name the relay.
 -- The statement has to wait for the statements that have locked the previous term. So none of them commits afterwards.
 with begun as (
   insert into {{.schema}}.owner as o (term, instance) values (@term::bigint, @relay::text)
