@@ -90,10 +90,18 @@ func (r *recoveryRun) fillNotificationQueue(ctx context.Context, part string) er
 				perform pg_notify('other', n || repeat('x', 7900)) from generate_series(1, 1000) n;
 				commit;
 			end loop; end $$`)
-		if err == nil {
-			err = kit.Sleep(ctx, 20*time.Second) // until the relays have noticed it, and poll
-			r.reportDelayMeanwhile(ctx, part)
+		if err != nil {
+			return err
 		}
+		_ = kit.Sleep(ctx, 20*time.Second) // until the relays have noticed it, and poll
+		r.reportDelayMeanwhile(ctx, part)
+
+		// While PostgreSQL deletes the queue's files, the writer is blocked, so that the delay of events would seem low.
+		began := now()
+		_ = listener.Close(ctx)
+		err = r.sandbox.exec(ctx, `do $$ begin
+			while pg_notification_queue_usage() > 0.01 loop perform pg_sleep(0.1); end loop; end $$`)
+		r.sandbox.bench.log("%s: emptying the queue took %s", part, (now() - began).Round(time.Millisecond))
 		return err
 	})
 }
