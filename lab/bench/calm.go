@@ -30,6 +30,7 @@ var calmDays = []calmDay{
 	{part: "keys", name: "200/s with 1,000 ordering keys", rate: 200, keys: 1000, standby: true},
 	{part: "rare", name: "5/s", rate: 5, together: true, standby: true},
 	{part: "schemas", name: "400/s in 100 outboxes", rate: 400, schemas: 100, standby: true},
+	{part: "schemas-light", name: "100/s in 100 outboxes", rate: 100, schemas: 100, standby: true},
 	{part: "busy", name: "2000/s", rate: 2000},
 	// Watermill has a part of its own, because it polls all the time, also during the turns of others.
 	{part: "watermill", name: "200/s beside Watermill", rate: 200, peers: []system{watermillForwarder{}}},
