@@ -45,12 +45,9 @@ func (o *outbox) declareQueues() error {
 		return table
 	}
 	return kit.WithChannel(o.amqpURL, func(ch *amqp.Channel) error {
-		err := errors.Join(kit.DeclareQueue(ch, exchange, o.qualify(queue), o.qualify("chaos.*"), arguments(false)),
+		return errors.Join(kit.DeclareQueue(ch, exchange, o.qualify(queue), o.qualify("chaos.*"), arguments(false)),
+			kit.DeclareQueue(ch, exchange, o.qualify(orderedQueue), o.qualify("ordered.*"), arguments(true)),
 			kit.DeclareQueue(ch, deadLetters, deadLetters, "#", nil))
-		if err != nil || o.isQuiet {
-			return err
-		}
-		return kit.DeclareQueue(ch, exchange, o.qualify(orderedQueue), o.qualify("ordered.*"), arguments(true))
 	})
 }
 
@@ -65,7 +62,7 @@ func (o *outbox) checkDeadLetters() error {
 	})
 }
 
-// run consumes from the outbox's queues until ctx is done.
+// run consumes from both queues until ctx is done.
 func (c *consumer) run(ctx context.Context, amqpURLs []string, logfile string) error {
 	log, err := os.Create(logfile)
 	if err != nil {
@@ -92,11 +89,7 @@ func (c *consumer) run(ctx context.Context, amqpURLs []string, logfile string) e
 	o.Handle, o.Observe = c.handle, c.observe
 	o.Logger = slog.New(slog.NewTextHandler(log, nil))
 	var group errgroup.Group
-	queues := []string{c.outbox.qualify(queue)}
-	if !c.outbox.isQuiet {
-		queues = append(queues, c.outbox.qualify(orderedQueue))
-	}
-	for _, o.Queue = range queues {
+	for _, o.Queue = range []string{c.outbox.qualify(queue), c.outbox.qualify(orderedQueue)} {
 		consumer, err := inbox.New(o)
 		if err != nil {
 			return err

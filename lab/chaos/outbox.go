@@ -22,7 +22,7 @@ type outbox struct {
 	schema  string // also contains the tables of the writers and consumers
 	server  int    // index in harness.databases
 	quorum  bool
-	isQuiet bool // gets few events, none with an ordering key, and has only one writer and one consumer
+	isQuiet bool // gets few events, and has only one writer and one consumer
 
 	writeNow chan struct{} // ends the pause of a quiet outbox's writer
 
