@@ -65,6 +65,7 @@ begin
   grant select, insert, update, delete on outbox.inbox_sequences, outbox.inbox_failures, outbox.inbox_attempts to outbox_consumer;
   grant execute on function outbox.first_seen, outbox.is_latest, outbox.count_failure, outbox.forget_failures, outbox.give_up, outbox.prune_inbox,
     outbox.retry_or_give_up, outbox.begin_attempt, outbox.end_attempt, outbox.record_ordered, outbox.prefetch_after_crash to outbox_consumer;
+  grant execute on function outbox.retry_when_available to outbox_consumer;
 
   -- Optional. With pg_read_all_stats, the metric outbox_oldest_transaction_age_seconds includes the transactions of other roles, and `status`
   -- shows since when relays are connected. These roles can then also read the statements of all sessions.
