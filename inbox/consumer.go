@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,8 @@ import (
 //
 // The consumer reconnects for ever. If a connection is lost or the database is down, the consumer tries the event again, and does not count
 // a failed attempt. But if the connection to the database is lost again and again while the same event is handled, or if the event's queries
-// time out again and again, the event is probably the cause, so the attempts count as failed.
+// time out again and again, the event is probably the cause, so the attempts count as failed. After 30 seconds without its database,
+// the consumer leaves the queue to other processes. It subscribes only while the database answers.
 //
 // An event that waits for a retry occupies no worker, only a place in Options.Prefetch. Failed attempts are counted in the inbox_failures
 // table, so that the count and the back-off survive restarts. If an event kills the whole process, the consumer finds it by handling it
@@ -38,20 +40,25 @@ type Consumer struct {
 	abandoned atomic.Int64 // number of calls of Handle that have ignored their timeout, and are still running
 	isOrdered atomic.Bool  // whether this consumer is known to be in the table inbox_ordered
 
-	// The throttles are never reset, so that many short outages cause only one line a minute. The end of an outage is logged only if the
+	// The throttles are never reset, so that many short outages cause only a few lines a minute. The end of an outage is logged only if the
 	// outage was.
 	connectionOutage     throttle.Throttle // RabbitMQ can't be reached
 	handlingOutage       throttle.Throttle // no events can be handled, because the database or another service is down
 	deadLetterOutage     throttle.Throttle // the dead-letter exchange does not accept a message
 	giveUpMissing        throttle.Throttle // the SQL function give_up does not exist, or must not be called
+	waitNotRecorded      throttle.Throttle // the SQL function retry_when_available fails, although the database answers
 	prefetchFull         throttle.Throttle // all prefetched messages wait for a retry
-	manyDeliveries       throttle.Throttle // a message is close to the default delivery limit
+	manyDeliveries       throttle.Throttle // a message is close to the delivery limit
 	loggedConnected      atomic.Bool       // whether the last line about RabbitMQ says that there is a connection
 	loggedHandlingOutage atomic.Bool       // whether the last line about handling says that there is an outage
 }
 
 // New returns a consumer with the given options. The consumer connects when Run is called. The error names all fields with a wrong value.
 func New(o Options) (*Consumer, error) {
+	if len(o.RoutingKeys) > 0 {
+		o.Queue = cmp.Or(o.Queue, o.Name)
+		o.DeadLetterExchange = cmp.Or(o.DeadLetterExchange, o.Name+".dead")
+	}
 	if err := o.validate(); err != nil {
 		return nil, fmt.Errorf("inbox.Options: %w", err)
 	}
@@ -74,8 +81,8 @@ const (
 )
 
 // Run handles messages until ctx is done. Then it takes no more messages, finishes and acknowledges those that it is handling, and returns
-// nil. Run starts up to one goroutine for each prefetched message, one for each call of Handle, and one that deletes old rows. All of them
-// have ended when Run returns nil.
+// nil. Run starts up to one goroutine for each prefetched message, one for each call of Handle, one that watches the database, and one
+// that deletes old rows. All of them have ended when Run returns nil.
 //
 // Run returns an error if the queue is a stream, or if abandoned calls of Handle are still running (see Options.Timeout). It goes on until
 // there are as many such calls as Options.Workers, or until ctx is done. After this error end the process, because nothing else can stop
@@ -88,9 +95,12 @@ func (c *Consumer) Run(ctx context.Context) error {
 	if c.opts.Retention > 0 {
 		pruning.Go(func() { c.prune(ctx) })
 	}
-	prefetch := c.initialPrefetch(ctx)
+	prefetch := 0
 	retries := 0 // since the last stable connection
-	for node := 0; ctx.Err() == nil; node++ {
+	for node := 0; c.awaitDatabase(ctx); node++ {
+		if node == 0 {
+			prefetch = c.initialPrefetch(ctx)
+		}
 		startedAt := time.Now()
 		err := c.newSession(node, prefetch).run(ctx)
 		if time.Since(startedAt) > stableSessionAge {
@@ -102,10 +112,13 @@ func (c *Consumer) Run(ctx context.Context) error {
 			return err
 		case errors.Is(err, errAbandoned), c.areAllWorkersAbandoned():
 			return fmt.Errorf("%w, in as many calls as Options.Workers", errAbandoned)
+		case errors.Is(err, errHandover):
+			c.loggedConnected.Store(false)
+			c.opts.Logger.Warn("the queue is left to other processes until the database answers")
 		case errors.Is(err, errRestorePrefetch):
 			prefetch = c.opts.Prefetch
 			c.opts.Logger.Info("returning to the full prefetch", "prefetch", prefetch)
-		case c.connectionOutage.Allow():
+		case c.connectionOutage.AllowError(err):
 			c.loggedConnected.Store(false)
 			c.opts.Logger.Warn("no connection to RabbitMQ, will retry", "error", err)
 		}

@@ -46,7 +46,7 @@ func (c *Consumer) attemptCountingCrashes(sessionCtx context.Context, m *Message
 // isAlone is true.
 func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry, isAlone bool) (Outcome, error) {
 	if sessionCtx.Err() != nil {
-		return 0, fmt.Errorf("%w: the session has ended", ErrUnavailable)
+		return 0, fmt.Errorf("%w: the session has ended", errOutage)
 	}
 	if err := c.recordOrdered(sessionCtx, m); err != nil {
 		return 0, err

@@ -27,7 +27,7 @@ func (s *session) giveUp(sessionCtx context.Context, m *Message, failure error, 
 			log.Error("event given up, and sent to the dead-letter exchange", "error", failure)
 			s.recordGivenUp(sessionCtx, m, failure)
 			s.acknowledge(m, DeadLettered)
-		} else if sessionCtx.Err() == nil && s.deadLetterOutage.Allow() {
+		} else if sessionCtx.Err() == nil && s.deadLetterOutage.AllowError(err) {
 			log.Error("event given up, but not accepted by the dead-letter exchange, will retry", "error", err)
 		}
 		if errors.Is(failure, errAbandoned) && s.areAllWorkersAbandoned() {
@@ -188,19 +188,19 @@ func (c *Consumer) newDeadLetter(m *Message, failure error, attempts int) amqp.P
 // recordGivenUp saves in the inbox that the event is given up, so that operators can find it. The event then has all its attempts again if it
 // comes back. During an outage of the database, recordGivenUp retries until sessionCtx is done. It only logs other errors, because the
 // dead letter is already safe.
-func (c *Consumer) recordGivenUp(sessionCtx context.Context, m *Message, failure error) {
+func (s *session) recordGivenUp(sessionCtx context.Context, m *Message, failure error) {
 	if m.EventID == uuid.Nil {
 		return
 	}
-	err := c.callGiveUp(sessionCtx, m, errorText(failure))
+	err := s.callGiveUp(sessionCtx, m, errorText(failure))
 	// If all workers are abandoned, they may keep all connections of the pool for ever.
-	for try := 0; isOutage(err) && sessionCtx.Err() == nil && !c.areAllWorkersAbandoned(); try++ {
-		c.logOutage(m, err)
+	for try := 0; isOutage(err) && sessionCtx.Err() == nil && !s.areAllWorkersAbandoned(); try++ {
+		s.reportOutage(m, err)
 		sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, try))
-		err = c.callGiveUp(sessionCtx, m, errorText(failure))
+		err = s.callGiveUp(sessionCtx, m, errorText(failure))
 	}
 	if err != nil {
-		c.opts.Logger.Warn("the inbox could not record that the event is given up", "event_id", m.EventID, "error", err)
+		s.opts.Logger.Warn("the inbox could not record that the event is given up", "event_id", m.EventID, "error", err)
 	}
 }
 

@@ -35,8 +35,9 @@ type Message struct {
 var ErrPoison = errors.New("poison")
 
 // ErrUnavailable means that another service that Handle needs is down, so the event is not the cause of the failure. If Handle returns an
-// error that wraps ErrUnavailable, the consumer retries until Handle succeeds, and counts no failed attempt. An event is retried every few
-// seconds, or less often if hundreds are waiting.
+// error that wraps ErrUnavailable, the consumer retries until Handle succeeds, and counts no failed attempt. Later events with its ordering
+// key wait, too, and `outbox-relay status` reports it. An event is retried every 10 to 20 seconds: more often at first, and less often if
+// hundreds are waiting.
 var ErrUnavailable = errors.New("unavailable")
 
 // Outcome is the result of an attempt to handle a message.

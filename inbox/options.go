@@ -12,8 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Options are the options of a Consumer. Start with DefaultOptions, and set at least Name, AMQPURLs, Queue, DeadLetterExchange, Database
-// and Handle.
+// Options are the options of a Consumer. Start with DefaultOptions, and set at least Name, RoutingKeys, AMQPURLs, Database and Handle.
 type Options struct {
 	// Name identifies the consumer in the inbox. All processes that consume from the same queue must use the same name. Consumers with
 	// different handlers must use different names. Otherwise, if one of them has handled an event, the others ignore it. If you change the name
@@ -28,8 +27,17 @@ type Options struct {
 	Database Database // contains the inbox and the data that Handle changes; use a *pgxpool.Pool with at least Workers connections
 	Schema   Schema   // the database schema that contains the inbox
 
-	// Queue is the queue with the events. It must be a quorum queue or a classic queue, not a stream.
+	// RoutingKeys select the events, such as "order.placed" or "order.#". By default an event's routing key is its type. On each new
+	// connection the consumer declares Queue as a quorum queue with a single active consumer, and binds it to Exchange with these keys. It
+	// also declares DeadLetterExchange, and a queue of the same name.
 	//
+	// Leave RoutingKeys empty if you declare the queues yourself. Then you must set Queue and DeadLetterExchange.
+	RoutingKeys []string
+	Exchange    string // the exchange that Queue is bound to; the relay declares the default, "outbox"
+
+	// Queue is the queue with the events. With RoutingKeys its default is Name, and the rest of this comment is taken care of.
+	//
+	// It must be a quorum queue or a classic queue, not a stream.
 	// Declare a quorum queue with a high x-delivery-limit, such as 1000, and with x-dead-letter-exchange, which can be the same as
 	// DeadLetterExchange. Each time the consumer's connection ends, RabbitMQ counts a delivery for all prefetched messages, good or bad. At the
 	// limit, 20 by default in RabbitMQ 4, it sends them to that exchange, or deletes them if there is none.
@@ -47,12 +55,13 @@ type Options struct {
 	// wraps ErrPoison, it gives up at once. If the error wraps ErrUnavailable, it retries until Handle succeeds.
 	Handle func(ctx context.Context, tx pgx.Tx, m *Message) error
 
-	// Declare, if not nil, is called on each new connection, to declare the queue and its bindings. After an error the consumer reconnects.
+	// Declare, if not nil, is called on each new connection, to declare your own exchanges, queues and bindings. After an
+	// error the consumer reconnects.
 	Declare func(*amqp.Channel) error
 
 	// DeadLetterExchange receives the events that are given up, with their original routing key. A queue must be bound to it. An event
 	// stays in its queue until this exchange has confirmed it. If its headers leave no room for the error within RabbitMQ's frame_max, the
-	// dead letter has the header x-inbox-headers-dropped instead of them.
+	// dead letter has the header x-inbox-headers-dropped instead of them. With RoutingKeys its default is Name + ".dead".
 	DeadLetterExchange string
 
 	// Observe, if not nil, is called with each outcome of a message, for example to count it in a metric. It is called after the commit and
@@ -66,8 +75,8 @@ type Options struct {
 	// of the queue waits, and the consumer logs a warning.
 	//
 	// Choose less than the default if messages are large, because they are kept in memory, or if Handle takes about a second or more.
-	// Other processes can't take prefetched messages, and RabbitMQ takes all of them back if one has waited for its consumer_timeout, 30
-	// minutes by default. The consumer then reconnects and goes on.
+	// Other processes can't take prefetched messages, and up to version 4.2 RabbitMQ takes all of them back if one has waited for its
+	// consumer_timeout, 30 minutes by default. The consumer then reconnects and goes on.
 	//
 	// If the order matters in a quorum queue, give all its consumers the same Prefetch, and lower it only while the queue is empty. The queue
 	// puts messages that come back behind those that came back earlier, so each connection has to take all of these.
@@ -116,6 +125,7 @@ type Database interface {
 func DefaultOptions() Options {
 	return Options{
 		Schema:      Default,
+		Exchange:    "outbox",
 		Workers:     4,
 		Prefetch:    2000,
 		MaxAttempts: 10,
@@ -164,11 +174,12 @@ func (o *Options) validate() error {
 		_, err := amqp.ParseURI(url)
 		require(err == nil, "AMQPURLs[%d] is not an AMQP URL", i) // without the URL and the error, because they may contain a password
 	}
-	require(o.Queue != "", "Queue must not be empty")
+	require(o.Queue != "", "Queue must not be empty, unless RoutingKeys is set")
+	require(o.Exchange != "" || len(o.RoutingKeys) == 0, "Exchange must not be empty")
 	require(o.Database != nil, "Database must not be nil")
 	require(o.Schema != "", "Schema must not be empty")
 	require(o.Handle != nil, "Handle must not be nil")
-	require(o.DeadLetterExchange != "", "DeadLetterExchange must not be empty: it gets the events that are given up")
+	require(o.DeadLetterExchange != "", "DeadLetterExchange must not be empty, unless RoutingKeys is set: it gets the events that are given up")
 	require(o.Workers > 0, "Workers must be positive, and is %d", o.Workers)
 	require(o.Prefetch >= o.Workers, "Prefetch must not be less than Workers, %d, and is %d", o.Workers, o.Prefetch)
 	require(o.Prefetch <= math.MaxUint16, "Prefetch must be at most %d, which is AMQP's limit, and is %d", math.MaxUint16, o.Prefetch)

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,9 +79,11 @@ func (c *Consumer) remainingBackoff(sessionCtx context.Context, m *Message) time
 	defer rollback(ctx, tx)
 	var attempts int
 	var failedAt, now time.Time
-	// An event that was given up has no back-off. The query reads is_given_up through JSON, because version 1 of the schema lacks the column.
+	// An event has no back-off if it was given up, or waits for another service. The query reads these columns through JSON, because older
+	// versions of the schema lack them.
 	query := "select attempts, failed_at, pg_catalog.now() from " + pgx.Identifier{string(c.opts.Schema), "inbox_failures"}.Sanitize() +
-		` f where consumer = $1 and event_id = $2 and not pg_catalog.to_jsonb(f) @> '{"is_given_up": true}'`
+		` f where consumer = $1 and event_id = $2 and not pg_catalog.to_jsonb(f) @> '{"is_given_up": true}'` +
+		" and pg_catalog.to_jsonb(f) ->> 'waiting_since' is null"
 	if err := tx.QueryRow(ctx, query, c.opts.Name, m.EventID).Scan(&attempts, &failedAt, &now); err != nil {
 		return 0
 	}
@@ -98,13 +101,15 @@ type failureHistory struct {
 	attempts int   // number of failed attempts in inbox_failures
 	outages  int   // number of attempts in a row that were not counted because of an outage
 	unclear  int   // number of attempts that have failed with errUnclearCause
+
+	serviceDelay time.Duration // until the next attempt, if the inbox has recorded the last one as ErrUnavailable; otherwise 0
 }
 
 // work makes one attempt, and records the result in history. It acknowledges the message after a success, and releases the caller's worker.
 func (s *session) work(sessionCtx context.Context, m *Message, history *failureHistory) {
 	defer s.workers.release()
 	outcome, failure := s.attemptCountingCrashes(sessionCtx, m, history.last != nil)
-	history.last = failure
+	history.last, history.serviceDelay = failure, 0
 	if failure == nil {
 		if (history.outages > 0 || m.Redelivered) && s.loggedHandlingOutage.Swap(false) {
 			s.opts.Logger.Info("events are handled again")
@@ -119,6 +124,9 @@ func (s *session) work(sessionCtx context.Context, m *Message, history *failureH
 		history.attempts, history.outages = history.attempts+1, 0
 		s.observe(m, Failed)
 		return
+	}
+	if errors.Is(failure, ErrUnavailable) {
+		history.serviceDelay = s.recordWaiting(sessionCtx, m, failure)
 	}
 	if errors.Is(failure, errUnclearCause) {
 		history.unclear++
@@ -149,27 +157,19 @@ func (s *session) retry(sessionCtx context.Context, m *Message, history *failure
 }
 
 // logRetry logs the last failure, and returns the delay before the next attempt.
-func (c *Consumer) logRetry(sessionCtx context.Context, m *Message, history *failureHistory) time.Duration {
+func (s *session) logRetry(sessionCtx context.Context, m *Message, history *failureHistory) time.Duration {
 	if history.outages > 0 {
-		c.logOutage(m, history.last)
-		return backoffDelay(minRetryDelay, maxRetryDelay, history.outages-1)
+		s.reportOutage(m, history.last)
+		return cmp.Or(history.serviceDelay, backoffDelay(minRetryDelay, maxRetryDelay, history.outages-1))
 	}
 	level := slog.LevelWarn
 	if history.attempts > 1 { // one warning for each event is enough, because thousands may be failing
 		level = slog.LevelDebug
 	}
-	delay := c.delayAfter(history.attempts)
-	c.opts.Logger.Log(sessionCtx, level, "handling an event failed, will retry", "event_id", m.EventID, "event_type", m.Type,
+	delay := s.delayAfter(history.attempts)
+	s.opts.Logger.Log(sessionCtx, level, "handling an event failed, will retry", "event_id", m.EventID, "event_type", m.Type,
 		"aggregate_id", m.AggregateID, "attempt", history.attempts, "wait", delay, "error", history.last)
 	return delay
-}
-
-// logOutage logs, at most once a minute, that m can't be handled because the database or another service is down.
-func (c *Consumer) logOutage(m *Message, err error) {
-	if c.handlingOutage.Allow() {
-		c.loggedHandlingOutage.Store(true)
-		c.opts.Logger.Warn("events wait for the end of an outage; no failed attempt is counted", "event_id", m.EventID, "error", err)
-	}
 }
 
 // acknowledge acknowledges the message. It ignores errors, because an error means that the connection is lost. RabbitMQ then delivers the
@@ -203,6 +203,11 @@ func (c *Consumer) attempt(sessionCtx context.Context, m *Message, mayHaveFailed
 	if err != nil {
 		return 0, err
 	}
+	if mayHaveFailed { // before Handle, which may change the role; a rollback undoes it
+		if _, err := tx.Exec(ctx, c.opts.Schema.callStatement("forget_failures($1, $2)"), c.opts.Name, m.EventID); err != nil {
+			return 0, fmt.Errorf("%w: %w", errOutage, c.opts.Schema.explainError(err))
+		}
+	}
 	// Start the timeout again, so that Handle has the whole time, even if it took long to get a connection, or addToInbox had to wait for
 	// another transaction with the same event.
 	ctx, cancel = c.withTimeout(sessionCtx)
@@ -215,11 +220,6 @@ func (c *Consumer) attempt(sessionCtx context.Context, m *Message, mayHaveFailed
 		}
 		if ctx.Err() != nil {
 			return 0, fmt.Errorf("Handle took longer than Options.Timeout, %s", c.opts.Timeout)
-		}
-	}
-	if mayHaveFailed {
-		if _, err := tx.Exec(ctx, c.opts.Schema.callStatement("forget_failures($1, $2)"), c.opts.Name, m.EventID); err != nil {
-			return 0, classifyError(tx, err)
 		}
 	}
 	if err := tx.Commit(ctx); err != nil {
@@ -261,35 +261,53 @@ func (c *Consumer) addToInbox(ctx context.Context, tx pgx.Tx, m *Message) (Outco
 // recordFailure counts a failed attempt, and returns the number of the event's failed attempts. If an outage was the cause, it counts
 // nothing, and returns an error. unclearFailures is how often this event has failed with errUnclearCause. If that is more than
 // maxUnclearFailures, the event is probably the cause, and the attempt is counted.
-func (c *Consumer) recordFailure(sessionCtx context.Context, m *Message, failure error, unclearFailures int) (attempts int, err error) {
+func (s *session) recordFailure(sessionCtx context.Context, m *Message, failure error, unclearFailures int) (attempts int, err error) {
 	switch {
 	case errors.Is(failure, errUnclearCause) && unclearFailures > maxUnclearFailures:
 		// The event may have crashed the server. Do not try it again before this attempt is counted.
 		for try := 0; sessionCtx.Err() == nil; try++ {
-			if attempts, err = c.countFailure(sessionCtx, m, failure); err == nil {
+			if attempts, err = s.countFailure(sessionCtx, m, failure); err == nil {
 				return attempts, nil
 			}
-			c.logOutage(m, err)
+			s.reportOutage(m, err)
 			sleep(sessionCtx, backoffDelay(minRetryDelay, maxRetryDelay, try))
 		}
 		return 0, failure
 	case errors.Is(failure, errOutage), errors.Is(failure, ErrUnavailable):
 		return 0, failure
 	}
-	return c.countFailure(sessionCtx, m, failure)
+	return s.countFailure(sessionCtx, m, failure)
 }
 
 // countFailure counts a failed attempt of the event in the inbox_failures table, and returns the number of the event's failed attempts. It
 // returns an error if the database is down, or if the inbox does not exist.
 func (c *Consumer) countFailure(sessionCtx context.Context, m *Message, failure error) (attempts int, err error) {
+	err = c.callWithFailure(sessionCtx, &attempts, "count_failure", m, failure)
+	return attempts, err
+}
+
+// recordWaiting saves in the inbox that the event waits for another service, so that operators can see it. It returns the delay before the
+// next attempt, or 0 if nothing was saved. The event waits in both cases.
+func (c *Consumer) recordWaiting(sessionCtx context.Context, m *Message, failure error) time.Duration {
+	var seconds float64
+	err := c.callWithFailure(sessionCtx, &seconds, "retry_when_available", m, failure)
+	if err != nil && !isOutage(err) && c.waitNotRecorded.Allow() { // the next attempt reports an outage
+		c.opts.Logger.Warn("operators can't see that events wait for another service: "+
+			"run `outbox-relay migrate`, and then the SQL that `outbox-relay migrate --grants` prints", "error", err)
+	}
+	return time.Duration(seconds * float64(time.Second))
+}
+
+// callWithFailure calls an SQL function whose arguments are the consumer, the event and the text of an error.
+func (c *Consumer) callWithFailure(sessionCtx context.Context, result any, function string, m *Message, failure error) error {
 	ctx, cancel := c.withTimeout(sessionCtx)
 	defer cancel()
 	text := errorText(failure)
-	err = c.call(ctx, &attempts, "count_failure($1, $2, $3)", c.opts.Name, m.EventID, text)
+	err := c.call(ctx, result, function+"($1, $2, $3)", c.opts.Name, m.EventID, text)
 	if hasSQLState(err, "22P05") { // untranslatable_character: the database's encoding does not have all characters of the text
-		return c.countFailure(sessionCtx, m, errors.New(strconv.QuoteToASCII(text)))
+		return c.call(ctx, result, function+"($1, $2, $3)", c.opts.Name, m.EventID, strconv.QuoteToASCII(text))
 	}
-	return attempts, err
+	return err
 }
 
 // errorText returns the text of an error for a column or a header: at most 1000 bytes of UTF-8 without zero bytes.

@@ -12,8 +12,7 @@ import (
 
 var errStream = errors.New("it is a stream, which would skip the events that arrive while the consumer is away: use a quorum or classic queue")
 
-// manyDeliveries is half of the default delivery limit of quorum queues in RabbitMQ 4.
-const manyDeliveries = 10
+var errCancelled = errors.New("RabbitMQ has ended the subscription: the queue was deleted, its node has failed, or the consumer timeout is over")
 
 // session handles the messages of one connection to RabbitMQ. Each sequence of messages with the same ordering key, and each message
 // without a key, has a goroutine. The goroutine holds a place in workers only during an attempt.
@@ -23,8 +22,10 @@ type session struct {
 	prefetch int                     // less than Options.Prefetch after a crash
 	end      context.CancelCauseFunc // ends the session; run returns the cause
 
-	workers     semaphore // limits the attempts that run at the same time
-	retries     semaphore // limits retries to half of the workers, so that new events do not wait behind all retries that are due
+	workers     semaphore     // limits the attempts that run at the same time
+	retries     semaphore     // limits retries to half of the workers, so that new events do not wait behind all retries that are due
+	untried     semaphore     // has one place; see acquireForFirstAttempt
+	needsProbe  chan struct{} // wakes watchDatabase
 	backlog     backlog
 	deadLetters deadLetterPublisher
 }
@@ -34,6 +35,8 @@ func (c *Consumer) newSession(node int, prefetch int) *session {
 		Consumer: c, node: node, prefetch: prefetch,
 		workers:     make(semaphore, c.opts.Workers),
 		retries:     make(semaphore, max(1, c.opts.Workers/2)),
+		untried:     make(semaphore, 1),
+		needsProbe:  make(chan struct{}, 1),
 		backlog:     backlog{keys: map[orderingKey]*keyBacklog{}},
 		deadLetters: deadLetterPublisher{opts: &c.opts, node: node},
 	}
@@ -70,20 +73,21 @@ func (s *session) run(ctx context.Context) error {
 
 	ctx, s.end = context.WithCancelCause(ctx)
 	defer s.end(nil)
-	var dispatching waitGroup
-	dispatching.Go(func() { s.dispatch(ctx, deliveries) })
+	var running waitGroup
+	running.Go(func() { s.dispatch(ctx, deliveries) })
+	running.Go(func() { s.watchDatabase(ctx) })
 	select {
 	case <-ctx.Done():
 	case cause := <-closed:
 		s.end(closeError(cause))
 	case _, ok := <-cancelled:
 		if ok {
-			s.end(fmt.Errorf("RabbitMQ has ended the subscription, for example because queue %q was deleted", s.opts.Queue))
+			s.end(errCancelled)
 		} else { // the AMQP client has closed cancelled, because the channel was closed
 			s.end(closeError(<-closed))
 		}
 	}
-	dispatching.Wait()
+	running.Wait()
 	return context.Cause(ctx)
 }
 
@@ -94,11 +98,20 @@ func (s *session) subscribe(channel *amqp.Channel) (<-chan amqp.Delivery, error)
 			return nil, fmt.Errorf("declaring queue %q (Options.Declare): %w", s.opts.Queue, err)
 		}
 	}
+	if len(s.opts.RoutingKeys) > 0 {
+		if err := s.opts.declareQueues(channel); err != nil {
+			return nil, err
+		}
+	}
 	if err := channel.Qos(s.prefetch, 0, false); err != nil {
 		return nil, fmt.Errorf("setting the prefetch: %w", err)
 	}
-	// AMQP can't ask for the type of a queue. But only streams refuse a consumer priority, and 0 is the default of the other types.
-	deliveries, err := channel.Consume(s.opts.Queue, "", false, false, false, false, amqp.Table{"x-priority": int32(0)})
+	deliveries, err := channel.Consume(s.opts.Queue, "", false, false, false, false, amqp.Table{
+		// AMQP can't ask for the type of a queue. But only streams refuse a consumer priority, and 0 is the default of the other types.
+		"x-priority": int32(0),
+		// At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. This is 23 days.
+		"x-consumer-timeout": int32(2_000_000_000),
+	})
 	if err != nil {
 		if strings.Contains(err.Error(), "invalid arg 'x-priority'") {
 			err = errStream
@@ -124,13 +137,13 @@ func (s *session) dispatch(sessionCtx context.Context, deliveries <-chan amqp.De
 			if !d.Redelivered && s.restorePrefetch() { // all messages from before the crash were received
 				return
 			}
-			if n := intHeader(&d, "x-delivery-count"); n >= manyDeliveries && s.manyDeliveries.Allow() {
-				s.opts.Logger.Warn("a message has come back many times; RabbitMQ removes it at the queue's delivery limit, by default 20",
-					"event_id", d.MessageId, "deliveries", n)
+			if n := intHeader(&d, "x-delivery-count"); n >= s.opts.deliveryLimit()/2 && s.manyDeliveries.Allow() {
+				s.opts.Logger.Warn("a message has come back many times; RabbitMQ removes it at the queue's delivery limit",
+					"event_id", d.MessageId, "deliveries", n, "assumed_limit", s.opts.deliveryLimit())
 			}
 			if key := orderingKeyOf(&d); !s.backlog.add(key, &d) {
 				s.checkPrefetch()
-			} else if s.workers.acquire(sessionCtx) {
+			} else if s.acquireForFirstAttempt(sessionCtx) {
 				handling.Go(func() { s.processKey(sessionCtx, key, &d) })
 			}
 		}
@@ -141,10 +154,20 @@ func (s *session) dispatch(sessionCtx context.Context, deliveries <-chan amqp.De
 func (s *session) processKey(sessionCtx context.Context, key orderingKey, d *amqp.Delivery) {
 	for {
 		s.process(sessionCtx, d)
-		if d = s.backlog.next(key); d == nil || !s.workers.acquire(sessionCtx) {
+		if d = s.backlog.next(key); d == nil || !s.acquireForFirstAttempt(sessionCtx) {
 			return
 		}
 	}
+}
+
+// acquireForFirstAttempt waits for a worker, and reports whether it has taken one. Only one first attempt at a time competes with the retries,
+// so that a retry does not wait behind thousands of other keys.
+func (s *session) acquireForFirstAttempt(sessionCtx context.Context) bool {
+	if !s.untried.acquire(sessionCtx) {
+		return false
+	}
+	defer s.untried.release()
+	return s.workers.acquire(sessionCtx)
 }
 
 // backOff waits for delay, or until sessionCtx is done. From now on, m and the messages behind it count as blocked.

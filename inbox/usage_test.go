@@ -12,8 +12,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/inbox"
 )
 
-// A consumer as a program, which writes an invoice for each order until Ctrl-C. The queue exists, and another one is bound to the
-// dead-letter exchange. Set Options.Declare if the consumer is to create them.
+// A consumer as a program, which writes an invoice for each order until Ctrl-C. It declares the queues billing and billing.dead.
 func ExampleConsumer() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -26,8 +25,7 @@ func ExampleConsumer() {
 	o := inbox.DefaultOptions()
 	o.Name = "billing"
 	o.AMQPURLs = []string{os.Getenv("AMQP_URL")}
-	o.Queue = "billing.orders"
-	o.DeadLetterExchange = "billing.dead"
+	o.RoutingKeys = []string{"order.placed"}
 	o.Database = pool
 	o.Handle = func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 		_, err := tx.Exec(ctx, "insert into invoices (order_id) values ($1)", m.AggregateID)

@@ -25,11 +25,9 @@ func main() {
 	}
 	o := inbox.DefaultOptions()
 	o.Name = "billing"
-	o.Queue = "billing"
-	o.DeadLetterExchange = "billing.dead"
+	o.RoutingKeys = []string{"order.placed"}
 	o.AMQPURLs = []string{os.Getenv("AMQP_URL")}
 	o.Database = pool
-	o.Declare = declare
 	o.Handle = writeInvoice
 	consumer, err := inbox.New(o)
 	if err != nil {
