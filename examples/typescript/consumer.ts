@@ -1,9 +1,8 @@
 // A consumer for the events of outbox-relay. Copy this file, and call consume with your handler, as billing.ts does.
 //
-// It applies each event once, keeps the order of each ordering key, retries with back-off, and gives an event up after ten failures. It
-// waits for the end of outages of both servers, and deletes inbox rows after 30 days.
-//
-// It handles one event at a time, so it is slower than inbox.Consumer in Go. While an event waits for its retry, other keys go on.
+// It applies each event once, retries with back-off, and gives an event up after ten failures. It waits for the end of
+// outages of both servers, and deletes inbox rows after 30 days. Events with the same ordering key are handled one
+// after another. All others run in parallel, also those without a key.
 //
 // AMQP_URL names RabbitMQ. DATABASE_URL names the database of your effects, where `outbox-relay migrate` has run.
 // Packages: amqplib and pg. For the type checker also @types/pg and @types/node.
@@ -13,26 +12,36 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import amqp from 'amqplib'
 import pg from 'pg'
 
-const schema = 'outbox' // the schema that contains the inbox
-const exchange = 'outbox' // the relay declares it
-const maxAttempts = 10 // the pauses between ten attempts add up to 4 to 9 minutes
-const maxCrashes = 3 // an event is given up when this many of its redeliveries have killed the process
-const timeoutMs = 20_000 // for the handler, and for each connect and statement
-// This many messages are kept in memory; choose less if they are large. All processes must use the same number, and you may lower it only
-// while the queue is empty. Otherwise a quorum queue changes the order of the messages that it delivers again.
-const prefetch = 2000
-
 export interface Options {
-  /** The name of the consumer in the inbox, and of its queue. Dead letters go to the queue NAME.dead. */
+  /** The name of the consumer in the inbox. Dead letters go to the queue NAME.dead. */
   name: string
   /** The queue is bound with these, such as 'order.placed' or 'order.#'. By default an event's routing key is its type. */
   routingKeys: string[]
   /**
-   * Applies the effect of an event. Use only db for that, because its transaction also contains the event's inbox row. Do not commit or
-   * roll back. If handle throws, the event is retried.
+   * Applies the effect of an event. Use only db for that, because its transaction also contains the event's inbox row.
+   * Do not commit or roll back. If handle throws, the event is retried; see also Poison and Unavailable.
    */
   handle: (db: pg.PoolClient, event: OutboxEvent) => Promise<unknown>
-  /** Stops the consumer after the current event. Without it, SIGINT and SIGTERM do. */
+  /** The number of events that are handled at once, each with a connection. Retries get at most half. Default: 4. */
+  workers?: number
+  /** Milliseconds for the handler, and for each other step in the database. Default: 20,000. */
+  timeout?: number
+  /** The number of failures after which an event is given up. Default: 10, which takes 4 to 9 minutes. */
+  maxAttempts?: number
+  /**
+   * The number of messages that are kept in memory. Default: 2,000. All processes must use the same number, and you may
+   * lower it only while the queue is empty. Otherwise RabbitMQ changes the order of messages that it delivers again.
+   */
+  prefetch?: number
+  /** The schema that contains the inbox. Default: 'outbox'. */
+  schema?: string
+  /** The exchange that the queue is bound to. Default: 'outbox', which the relay declares. */
+  exchange?: string
+  /** Default: the name. */
+  queue?: string
+  /** Such as console, or a logger of pino. By default lines go to the standard error. */
+  logger?: Record<'info' | 'warn' | 'error', (text: string) => unknown>
+  /** Stops the consumer after the current events. Without it, SIGINT and SIGTERM do. */
   signal?: AbortSignal
 }
 
@@ -44,91 +53,136 @@ export interface OutboxEvent {
   /** amqplib rounds integers above 2^53, so send those as strings. */
   headers: Record<string, unknown>
   body: Buffer
-  /** Parses the body. Throws Poison if it is not JSON. */
+  /** Parses the body. Throws Poison if it is not JSON. It rounds integers above 2^53, too. */
   json: <T = any>() => T
 }
 
 /** A handler throws Poison if a retry can't help. The event is then given up at once. */
 export class Poison extends Error {}
 
-/** Consumes until it is stopped. Errors of both servers are logged, and it tries again. */
+/** A handler throws Unavailable if another service is down. The event then waits, and uses up no attempt. */
+export class Unavailable extends Error {}
+
+const maxCrashes = 3 // an event is given up when this many of its redeliveries have killed the process
+const brokerTimeout = 20_000 // for connecting and for subscribing
+const closeTimeout = 2000
+const handoverDelay = 30_000 // after this time without the database, the queue is left to another process
+
+/** Consumes until it is stopped. Errors of both servers are logged, and it tries again. Throws if an option is wrong. */
 export async function consume (options: Options): Promise<void> {
+  const settings = checkOptions(options)
   const amqpUrl = requireVariable('AMQP_URL')
-  const inbox = new Inbox(requireVariable('DATABASE_URL'), options)
-  const signal = options.signal ?? abortOnSignals()
-  while (!signal.aborted) {
+  const warn = throttleWarnings(settings)
+  const inbox = new Inbox(requireVariable('DATABASE_URL'), settings, warn)
+  const maintenance = inbox.maintain()
+  while (!settings.signal.aborted) {
     try {
-      await consumeConnection(amqpUrl, inbox, options, signal)
+      if (inbox.downSince === undefined) await consumeConnection(amqpUrl, inbox, settings, warn)
+      else await sleep(100)
     } catch (error) {
-      log(`can't consume from RabbitMQ (AMQP_URL), connecting again: ${describe(error)}`)
+      warn(`can't consume from RabbitMQ (AMQP_URL), connecting again: ${describe(error)}`)
       await sleep(2000)
     }
   }
+  await maintenance
   await inbox.close()
 }
 
-// A message that is neither acknowledged nor rejected yet. It stays here between its attempts, because a requeue would change the order.
-interface Delivery {
-  message: amqp.Message
-  key?: string // the source and the ordering key, if it has one
-  dueAt: number // the earliest time of its next attempt, on the clock of performance.now
+type Settings = Required<Options>
+
+// Returns the options with their defaults, or throws an error that names all wrong ones.
+function checkOptions (options: Options): Settings {
+  const print = (text: string) => console.error(`${new Date().toISOString()} ${text}`)
+  const {
+    name, routingKeys, handle, workers = 4, timeout = 20_000, maxAttempts = 10, prefetch = 2000, schema = 'outbox',
+    exchange = 'outbox', queue = name, logger = { info: print, warn: print, error: print }, signal, ...unknown
+  } = options
+  const problems = Object.keys(unknown).map((option) => `${option} is not an option`)
+  const check = (isRight: boolean, problem: string) => { if (!isRight) problems.push(problem) }
+  const checkRange = (option: string, n: number, min: number, max: number) =>
+    check(Number.isInteger(n) && min <= n && n <= max, `${option} must be an integer from ${min} to ${max}, and is the ${typeof n} ${n}`)
+  for (const [option, text] of Object.entries({ name, schema, exchange, queue })) {
+    check(typeof text === 'string' && text !== '' && Buffer.byteLength(text) <= 250, `${option} must be a string of 1 to 250 bytes`)
+  }
+  check(Array.isArray(routingKeys) && routingKeys.length > 0 && routingKeys.every((key) => typeof key === 'string'),
+    'routingKeys must be an array of at least one string')
+  check(typeof handle === 'function', 'handle must be a function')
+  checkRange('workers', workers, 1, 65535)
+  checkRange('prefetch', prefetch, 1, 65535) // AMQP's limit
+  check(!(prefetch < workers), 'prefetch must not be less than workers')
+  checkRange('timeout (milliseconds)', timeout, 1000, 86_400_000)
+  checkRange('maxAttempts', maxAttempts, 1, 2 ** 31 - 1)
+  check([logger?.info, logger?.warn, logger?.error].every((f) => typeof f === 'function'), 'logger must have info, warn and error')
+  check(signal === undefined || signal instanceof AbortSignal, 'signal must be an AbortSignal')
+  if (problems.length > 0) throw new Error(`wrong options: ${problems.join('; ')}`)
+  return {
+    name, routingKeys, handle, workers, timeout, maxAttempts, prefetch, schema, exchange, queue, logger, signal: signal ?? abortOnSignals()
+  }
 }
 
-// Handles messages until signal is aborted. Throws if the connection or the channel ends; RabbitMQ then delivers the open messages again.
-async function consumeConnection (url: string, inbox: Inbox, options: Options, signal: AbortSignal): Promise<void> {
-  const deliveries: Delivery[] = [] // in the order of the queue
+// Handles messages until the consumer is stopped, or has lost its database. Throws if the connection, the channel or
+// the subscription ends. RabbitMQ delivers the unfinished messages again.
+async function consumeConnection (url: string, inbox: Inbox, settings: Settings, warn: Warn): Promise<void> {
+  const backlog = new Backlog(settings.workers)
+  const running = new Set<Promise<void>>()
   let failure: Error | undefined
   let wake = () => {}
   const fail = (error?: Error) => { failure ??= error ?? new Error('the connection was closed') }
+  const receive = (message: amqp.Message | null) => {
+    if (message) backlog.add(message)
+    else fail(new Error('RabbitMQ has ended the subscription: the queue was deleted, its node has failed, or the consumer timeout is over'))
+    wake()
+  }
+  const work = async (channel: amqp.Channel, delivery: Delivery) => {
+    const outcome = await inbox.attempt(delivery)
+    if (outcome === 'handled') channel.ack(delivery.message) // after the commit, so that a crash can't lose the event
+    if (outcome === 'given up') channel.reject(delivery.message, false) // RabbitMQ moves it to the dead-letter queue
+    backlog.finish(delivery, outcome)
+  }
 
   const socket = new AbortController()
-  const socketOptions = { timeout: timeoutMs, noDelay: true, signal: socket.signal }
+  const socketOptions = { timeout: brokerTimeout, noDelay: true, signal: socket.signal }
   const connection = await amqp.connect(url, socketOptions)
   connection.on('error', fail).on('close', fail)
+  let channel: amqp.Channel | undefined
   try {
-    const channel = await connection.createChannel()
+    channel = await withTimeout(connection.createChannel(), brokerTimeout, 'opening a channel')
     channel.on('error', fail)
-    await declare(channel, options)
-    await channel.prefetch(prefetch)
-    await channel.consume(options.name, (message) => {
-      if (message === null) return fail(new Error('the queue was deleted, or its node has failed'))
-      deliveries.push({ message, key: orderingKey(message), dueAt: 0 })
-      wake()
-    })
-    log(`consuming from the queue ${options.name}`)
-
-    while (!signal.aborted) {
-      await inbox.pruneIfDue()
+    await withTimeout(subscribe(channel, settings, receive), brokerTimeout, 'subscribing')
+    settings.logger.info(`consuming from the queue ${settings.queue}`)
+    while (!settings.signal.aborted) {
       if (failure) throw failure
-      const delivery = nextDue(deliveries)
-      if (!delivery) {
+      if (inbox.downSince !== undefined && performance.now() - inbox.downSince > handoverDelay) {
+        settings.logger.warn('the queue is left to other processes until the database answers')
+        return
+      }
+      if (backlog.size >= settings.prefetch && backlog.isEveryKeyFailing()) {
+        warn(`the queue waits: the prefetch of ${settings.prefetch} is used up by failing events and later ones with their ordering keys`)
+      }
+      const delivery = inbox.downSince === undefined ? backlog.take() : undefined
+      if (delivery) {
+        const worker: Promise<void> = work(channel, delivery).catch(fail).then(() => { running.delete(worker); wake() })
+        running.add(worker)
+      } else {
         await new Promise<void>((resolve) => { wake = resolve; setTimeout(resolve, 100) })
-        continue
       }
-      const outcome = await inbox.attempt(delivery.message)
-      if (failure) throw failure
-      if (typeof outcome === 'number') {
-        delivery.dueAt = performance.now() + outcome * 1000
-        continue
-      }
-      if (outcome === 'handled') channel.ack(delivery.message) // after the commit, so that a crash can't lose the event
-      else channel.reject(delivery.message, false) // RabbitMQ moves it to the dead-letter queue
-      deliveries.splice(deliveries.indexOf(delivery), 1)
     }
-    await withTimeout(channel.close(), 'closing the channel') // sends the last acknowledgement
   } finally {
-    await withTimeout(connection.close(), 'closing the connection').catch(() => {}) // it may be closed already
+    await Promise.all(running)
+    // Closing the channel sends the last acknowledgements. To cancel the subscription first would change the order.
+    for (const open of [channel, connection]) await withTimeout(open?.close(), closeTimeout, 'closing').catch(() => {})
     socket.abort() // if RabbitMQ has not answered, the open socket would keep the process alive
   }
 }
 
-// Declares the consumer's queue and its dead-letter queue.
-async function declare (channel: amqp.Channel, { name, routingKeys }: Options): Promise<void> {
-  const dead = `${name}.dead`
+// Declares the consumer's queue and its dead-letter queue, and begins to consume.
+async function subscribe (channel: amqp.Channel, settings: Settings, receive: (message: amqp.Message | null) => void) {
+  const dead = `${settings.name}.dead`
   await channel.assertExchange(dead, 'fanout')
-  await channel.assertQueue(dead, { arguments: { 'x-queue-type': 'quorum' } })
+  // Without this limit, RabbitMQ 4 deletes a dead letter that was looked at 20 times.
+  await channel.assertQueue(dead, { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 2_000_000_000 } })
   await channel.bindQueue(dead, dead, '')
-  await channel.assertQueue(name, {
+  await channel.assertQueue(settings.queue, {
     arguments: {
       'x-queue-type': 'quorum',
       'x-single-active-consumer': true, // further processes stand by, so that the order holds
@@ -138,77 +192,143 @@ async function declare (channel: amqp.Channel, { name, routingKeys }: Options): 
       'x-overflow': 'reject-publish' // that strategy requires it
     }
   })
-  for (const routingKey of routingKeys) await channel.bindQueue(name, exchange, routingKey)
+  for (const routingKey of settings.routingKeys) await channel.bindQueue(settings.queue, settings.exchange, routingKey)
+  await channel.prefetch(settings.prefetch)
+  // At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. This is 23 days.
+  await channel.consume(settings.queue, receive, { arguments: { 'x-consumer-timeout': 2_000_000_000 } })
 }
 
-// Returns the first delivery that is due, and has no earlier one with its key.
-function nextDue (deliveries: Delivery[]): Delivery | undefined {
-  const now = performance.now()
-  const waitingKeys = new Set<string>()
-  for (const delivery of deliveries) {
-    if (delivery.key && waitingKeys.has(delivery.key)) continue
-    if (delivery.dueAt <= now) return delivery
-    if (delivery.key) waitingKeys.add(delivery.key)
-  }
+// A message that is neither acknowledged nor rejected yet. It is kept between its attempts, because a requeue would
+// change the order.
+interface Delivery {
+  message: amqp.Message
+  key: string // the source and the ordering key; unique if the event has no key
+  retryAt: number // the time of its next attempt, on the clock of performance.now; 0 until an attempt has failed
+  isFailureLogged?: boolean
 }
 
-function orderingKey ({ properties: { headers } }: amqp.Message): string | undefined {
-  const key = headers?.['x-outbox-ordering-key']
-  return key === undefined ? undefined : `${headers?.['x-outbox-source']} ${key}`
-}
-
-// What an attempt has led to. A number is the seconds until the next attempt.
+// The result of an attempt. A number is the seconds until the next attempt.
 type Outcome = 'handled' | 'given up' | number
+
+// Backlog contains the deliveries of one connection, and decides which is handled next. Only the oldest delivery of a
+// key can be handled. It is in untried or in retries, or it is running.
+class Backlog {
+  size = 0
+  private readonly byKey = new Map<string, Delivery[]>()
+  private readonly untried: Delivery[] = []
+  private readonly retries: Delivery[] = [] // sorted by retryAt
+  private readonly workers: number
+  private running = 0
+  private runningRetries = 0
+  private wasLastRetry = false
+
+  constructor (workers: number) { this.workers = workers }
+
+  add (message: amqp.Message): void {
+    const { 'x-outbox-source': source, 'x-outbox-ordering-key': orderingKey } = message.properties.headers ?? {}
+    const key = JSON.stringify(orderingKey ? [source, orderingKey] : message.fields.deliveryTag)
+    const deliveries = this.byKey.get(key) ?? []
+    deliveries.push({ message, key, retryAt: 0 })
+    if (deliveries.length === 1) this.untried.push(deliveries[0])
+    this.byKey.set(key, deliveries)
+    this.size++
+  }
+
+  // Returns a delivery for a free worker, if there are both. Retries get at most half of the workers, and alternate with
+  // first attempts, so that neither can starve the other.
+  take (): Delivery | undefined {
+    const canRetry = this.retries[0]?.retryAt <= performance.now() && this.runningRetries < Math.max(1, Math.floor(this.workers / 2))
+    if (this.running === this.workers || (!canRetry && this.untried.length === 0)) return
+    const isRetry = canRetry && (!this.wasLastRetry || this.untried.length === 0)
+    this.wasLastRetry = isRetry
+    this.running++
+    if (isRetry) this.runningRetries++
+    return isRetry ? this.retries.shift() : this.untried.shift()
+  }
+
+  // Frees the worker of a delivery that take has returned.
+  finish (delivery: Delivery, outcome: Outcome): void {
+    this.running--
+    if (delivery.retryAt > 0) this.runningRetries--
+    if (typeof outcome === 'number') {
+      delivery.retryAt = performance.now() + outcome * 1000
+      this.retries.splice(this.retries.findLastIndex((other) => other.retryAt <= delivery.retryAt) + 1, 0, delivery)
+      return
+    }
+    const deliveries = this.byKey.get(delivery.key)!
+    deliveries.shift()
+    if (deliveries.length > 0) this.untried.push(deliveries[0])
+    else this.byKey.delete(delivery.key)
+    this.size--
+  }
+
+  isEveryKeyFailing (): boolean { return this.retries.length + this.runningRetries === this.byKey.size }
+}
 
 // Inbox runs the handler, and records the results in the database.
 class Inbox {
-  private readonly options: Options
-  private readonly pool: pg.Pool
-  private readonly processId = randomUUID()
+  downSince: number | undefined = performance.now() // undefined while the database answers
+  private needsProbe = true
   private pruneAt = 0
+  private readonly processId = randomUUID()
+  private readonly settings: Settings
+  private readonly warn: Warn
+  private readonly pool: pg.Pool
 
-  constructor (url: string, options: Options) {
-    this.options = options
-    this.pool = new pg.Pool({ connectionString: url, max: 1, connectionTimeoutMillis: timeoutMs, query_timeout: timeoutMs })
+  constructor (connectionString: string, settings: Settings, warn: Warn) {
+    this.settings = settings
+    this.warn = warn
+    const max = settings.workers + 1 // one for maintain
+    this.pool = new pg.Pool({ connectionString, max, connectionTimeoutMillis: settings.timeout, allowExitOnIdle: true })
     // Without these listeners a lost connection would end the process. The next statement reports the error.
     this.pool.on('error', () => {}).on('connect', (db) => db.on('error', () => {}))
   }
 
   // Tries once to handle a message. While the database is down, no failure is counted.
-  async attempt (message: amqp.Message): Promise<Outcome> {
-    const id = message.properties.messageId
-    if (!/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(id)) {
-      log('a message is given up, because its message_id is no UUID: the relay did not send it')
+  async attempt (delivery: Delivery, isAlone = false): Promise<Outcome> {
+    const { message } = delivery
+    if (!/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(message.properties.messageId)) {
+      this.settings.logger.error('a message is given up, because its message_id is no UUID: the relay did not send it')
       return 'given up'
     }
     try {
-      const failure = await this.checkCrashes(message) ?? await this.handleOnce(message)
-      return failure ? await this.recordFailure(id, failure) : 'handled'
+      return await admit(isAlone, async () => {
+        const failure = await this.checkCrashes(message, isAlone) ?? await this.handleOnce(message)
+        return failure ? await this.recordFailure(delivery, failure) : 'handled'
+      })
     } catch (error) {
-      log(`can't use the inbox (DATABASE_URL), trying again: ${describe(error)}`)
-      await sleep(1000) // all events wait
+      if (error instanceof MustRunAlone) {
+        this.settings.logger.warn(`a process has died during event ${message.properties.messageId}, so it is now handled alone`)
+        return await this.attempt(delivery, true)
+      }
+      this.warn(`can't use the inbox (DATABASE_URL), trying again: ${describe(error)}`)
+      this.needsProbe = true
+      await sleep(1000)
       return 0
     }
   }
 
-  // Records that an attempt begins, and returns Poison if the event keeps killing the process. Only redelivered messages pay for this.
-  private async checkCrashes (message: amqp.Message): Promise<Error | undefined> {
+  // Records that an attempt begins, and returns Poison if the event keeps killing the process. Only redelivered
+  // messages pay for this.
+  private async checkCrashes (message: amqp.Message, isAlone: boolean): Promise<Error | undefined> {
     if (!message.fields.redelivered) return
-    const crashes = await this.call('begin_attempt($1, $2, $3)', message.properties.messageId, this.processId)
-    if (crashes >= maxCrashes) return new Poison(`the process died during ${crashes} redeliveries of the event in a row`)
+    return await this.transaction(async (db) => {
+      const crashes = await this.call(db, 'begin_attempt($1, $2, $3)', message.properties.messageId, this.processId)
+      if (crashes >= maxCrashes) return new Poison(`the process died during ${crashes} redeliveries of the event in a row`)
+      if (crashes > 0 && !isAlone) throw new MustRunAlone() // rolls back, because no attempt begins
+    })
   }
 
-  // Calls the handler and commits, unless the inbox has the event. An error of the handler or of the commit is returned, because the event
-  // may be its cause. Earlier errors are thrown.
+  // Calls the handler and commits, unless the inbox has the event. An error of the handler or of the commit is
+  // returned, because the event may be its cause. Earlier errors are thrown.
   private async handleOnce (message: amqp.Message): Promise<Error | undefined> {
-    const consumerAndId = [this.options.name, message.properties.messageId]
     let isHandlerCalled = false
     try {
       await this.transaction(async (db) => {
-        const { rows } = await db.query(`SELECT ${schema}.first_seen($1, $2) AS is_new`, consumerAndId)
-        await db.query(`SELECT ${schema}.forget_failures($1, $2)`, consumerAndId) // is rolled back if the handler fails
-        isHandlerCalled = rows[0].is_new
-        if (isHandlerCalled) await withTimeout(this.options.handle(db, toEvent(message)), 'the handler')
+        const isNew = await this.call(db, 'first_seen($1, $2)', message.properties.messageId)
+        await this.call(db, 'forget_failures($1, $2)', message.properties.messageId) // is rolled back if the handler fails
+        isHandlerCalled = isNew
+        if (isHandlerCalled) await this.callHandler(db, toEvent(message))
       })
     } catch (error) {
       if (!isHandlerCalled) throw error
@@ -216,52 +336,119 @@ class Inbox {
     }
   }
 
-  private async recordFailure (id: string, failure: Error): Promise<Outcome> {
-    const text = describe(failure).replace(/[^ -~]/g, '?') // PostgreSQL refuses zero bytes, and characters that its encoding lacks
+  // Parts of a handler can outlive it, as in a Promise.all that fails. So it gets a client that refuses late queries,
+  // which would run in the transaction of another event.
+  private async callHandler (db: pg.PoolClient, event: OutboxEvent): Promise<void> {
+    let hasEnded = false
+    const query = (...args: unknown[]) => hasEnded
+      ? Promise.reject(new Error(`the handler of event ${event.id} has ended, so it can't use db`))
+      : Reflect.apply(db.query, db, args)
+    try {
+      await withTimeout(this.settings.handle(Object.assign(Object.create(db), { query }), event), this.settings.timeout, 'the handler')
+    } finally {
+      hasEnded = true
+    }
+  }
+
+  private async recordFailure (delivery: Delivery, failure: Error): Promise<Outcome> {
+    const { logger, queue, maxAttempts } = this.settings
+    const id = delivery.message.properties.messageId
+    const text = describe(failure)
+    if (failure instanceof Unavailable) {
+      this.warn(`events wait for another service, and no failure is counted; event ${id}: ${text}`, 'unavailable')
+      const delay = await this.transaction((db) => this.call(db, 'retry_when_available($1, $2, $3)', id, text))
+      if (delivery.retryAt > 0) await sleep(50) // so that thousands of waiting events do not flood the service
+      return delay
+    }
     const attempts = failure instanceof Poison ? 1 : maxAttempts
-    const delay = await this.call('retry_or_give_up($1, $2, $3, queue => $1, max_attempts => $4)', id, text, attempts)
-    log(delay === null ? `event ${id} is given up: ${text}` : `event ${id} failed, next attempt in ${delay.toFixed(1)} s: ${text}`)
+    const delay = await this.transaction((db) => this.call(db, 'retry_or_give_up($1, $2, $3, $4, $5)', id, text, queue, attempts))
+    if (delay === null) logger.error(`event ${id} is given up: ${text}`)
+    else if (!delivery.isFailureLogged) logger.warn(`event ${id} failed, and will be retried: ${text}`)
+    delivery.isFailureLogged = true
     return delay ?? 'given up'
   }
 
-  // Deletes one batch of old inbox rows. When none is left, it does nothing for an hour.
-  async pruneIfDue (): Promise<void> {
-    if (performance.now() < this.pruneAt) return
+  // Runs until the consumer is stopped. It probes the database at the start and after errors, and deletes old rows.
+  async maintain (): Promise<void> {
+    while (!this.settings.signal.aborted) {
+      if (this.needsProbe) await this.probe()
+      else if (performance.now() >= this.pruneAt) await this.prune()
+      await sleep(500)
+    }
+  }
+
+  private async probe (): Promise<void> {
+    const startedAt = performance.now()
     try {
-      const deleted = Number(await this.call('prune_inbox($1)'))
-      this.pruneAt = performance.now() + (deleted > 0 ? 1000 : 3600_000)
+      // This changes nothing, but it fails on a standby, and if the inbox or the privileges are missing.
+      await this.transaction((db) => this.call(db, 'end_attempt($1, $2)', randomUUID()))
+      if (this.downSince !== undefined) this.settings.logger.info('the database answers')
+      this.downSince = undefined
+      this.needsProbe = false
     } catch (error) {
-      log(`can't prune the inbox (DATABASE_URL), trying again in a minute: ${describe(error)}`)
+      this.warn(`can't use the inbox (DATABASE_URL), trying again: ${describe(error)}`)
+      this.downSince ??= startedAt
+    }
+  }
+
+  // Deletes one batch of old inbox rows. When none is left, the next call is due in an hour.
+  private async prune (): Promise<void> {
+    try {
+      const deleted = Number(await this.transaction((db) => this.call(db, 'prune_inbox($1)')))
+      this.pruneAt = performance.now() + (deleted > 0 ? 0 : 3600_000)
+    } catch (error) {
+      this.warn(`can't prune the inbox (DATABASE_URL), trying again in a minute: ${describe(error)}`)
       this.pruneAt = performance.now() + 60_000
     }
   }
 
-  // Calls an SQL function of the inbox in a transaction of its own. $1 is the consumer's name.
-  private async call (expression: string, ...values: unknown[]): Promise<any> {
-    const { rows } = await this.transaction((db) => db.query(`SELECT ${schema}.${expression} AS result`, [this.options.name, ...values]))
-    return rows[0].result
+  // Calls an SQL function of the inbox, and returns its result. $1 is the consumer's name.
+  private async call (db: pg.PoolClient, expression: string, ...values: unknown[]): Promise<any> {
+    const statement = `SELECT ${db.escapeIdentifier(this.settings.schema)}.${expression} AS result`
+    return (await this.query(db, statement, [this.settings.name, ...values])).rows[0].result
+  }
+
+  private async query (db: pg.PoolClient, statement: string, values?: unknown[]): Promise<pg.QueryResult> {
+    return await withTimeout(db.query(statement, values), this.settings.timeout, 'a statement')
   }
 
   private async transaction<T> (work: (db: pg.PoolClient) => Promise<T>): Promise<T> {
     const db = await this.pool.connect()
-    let isCommitted = false
+    let isReusable = true
     try {
-      // With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can handle the event.
-      await db.query(`BEGIN; SET LOCAL statement_timeout = ${timeoutMs}; SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs}`)
+      // With these timeouts PostgreSQL ends the transaction if this machine freezes, so that another process can go on.
+      await this.query(db, `BEGIN; SET LOCAL statement_timeout = ${this.settings.timeout};
+        SET LOCAL idle_in_transaction_session_timeout = ${this.settings.timeout + 5000}`)
       const result = await work(db)
-      // If the handler has rolled back, or has caught an error of the database, COMMIT would save nothing, and report no error.
-      // SAVEPOINT does fail in both cases, so that the event is not acknowledged.
-      await db.query('SAVEPOINT is_intact; COMMIT')
-      isCommitted = true
+      // If the handler has rolled back, or has caught an error of the database, COMMIT would save nothing, and report no
+      // error. SAVEPOINT does fail in both cases, so that the event is not acknowledged.
+      await this.query(db, 'SAVEPOINT is_intact; COMMIT')
       return result
+    } catch (error: any) {
+      const isReadOnly = error?.code === '25006' // a new connection may reach the new primary
+      isReusable = !(error instanceof Timeout) && !isReadOnly && await this.query(db, 'ROLLBACK').then(() => true, () => false)
+      throw error
     } finally {
-      db.release(!isCommitted) // true closes the connection, which rolls back, and shuts out a handler that is still running
+      db.release(!isReusable) // true closes the connection, which rolls back
     }
   }
 
   async close (): Promise<void> {
-    await this.pool.end()
+    await withTimeout(this.pool.end(), closeTimeout, 'closing').catch(() => {}) // the database may be silent
   }
+}
+
+// An event that was running when a process died must run alone, so that a further crash is blamed on no other event.
+class MustRunAlone extends Error {}
+const allAttempts = new Set<Promise<Outcome>>() // of all consumers in this process, because a crash ends them all
+let lastAttemptAlone: Promise<Outcome> | undefined
+
+// Runs attempt after all earlier ones if isAlone is true, and otherwise after those that run alone.
+async function admit (isAlone: boolean, attempt: () => Promise<Outcome>): Promise<Outcome> {
+  const outcome = Promise.allSettled(isAlone ? allAttempts : [lastAttemptAlone]).then(attempt)
+  if (isAlone) lastAttemptAlone = outcome
+  allAttempts.add(outcome)
+  return await outcome.finally(() => allAttempts.delete(outcome))
 }
 
 function toEvent ({ content, properties: { messageId, type, headers = {} } }: amqp.Message): OutboxEvent {
@@ -282,10 +469,12 @@ function toEvent ({ content, properties: { messageId, type, headers = {} } }: am
   }
 }
 
-async function withTimeout<T> (promise: Promise<T>, activity: string): Promise<T> {
+class Timeout extends Error {}
+
+async function withTimeout<T> (promise: T, milliseconds: number, activity: string): Promise<Awaited<T>> {
   let timer: NodeJS.Timeout | undefined
   const timeout = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`${activity} took longer than ${timeoutMs} ms`)), timeoutMs)
+    timer = setTimeout(() => reject(new Timeout(`${activity} took longer than the timeout of ${milliseconds} ms`)), milliseconds)
   })
   return await Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
 }
@@ -302,11 +491,22 @@ function requireVariable (name: string): string {
   return value
 }
 
-// A host name with several addresses fails with an AggregateError, which has no message of its own.
-function describe (error: unknown): string {
-  return String(error instanceof AggregateError ? error.errors[0] : error)
+// Returns an error and its cause in printable ASCII, because PostgreSQL refuses zero bytes, and characters that its
+// encoding lacks. A host name with several addresses fails with an AggregateError, which has no message of its own.
+function describe (error: any): string {
+  const causes = [error?.cause, error?.cause?.cause].filter((cause) => cause instanceof Error)
+  return [error, ...causes].map((e) => String(e instanceof AggregateError ? e.errors[0] : e)).join(': ').replace(/[^ -~]/g, '?')
 }
 
-function log (text: string): void {
-  console.error(`${new Date().toISOString()} ${text}`)
+// Logs one warning a minute for each topic. By default the topic is the text without its numbers.
+type Warn = (text: string, topic?: string) => void
+
+function throttleWarnings ({ logger }: Settings): Warn {
+  const recent = new Set<string>()
+  return (text, topic = text.replace(/\d/g, '')) => {
+    if (recent.has(topic)) return
+    recent.add(topic)
+    setTimeout(() => recent.delete(topic), 60_000).unref()
+    logger.warn(text)
+  }
 }
