@@ -63,19 +63,26 @@ func (p *pool) slotsAfterFailure(now time.Time) []*slot {
 	return connected
 }
 
-// connectInBackground tries to open one more connection. No statement waits for that, because it will probably fail,
-// and may take long. The caller holds p.mu.
+// connectInBackground tries to open one more connection, unless it is still trying. No statement waits for that, because
+// it will probably fail, and may take long. The caller holds p.mu.
 func (p *pool) connectInBackground() {
 	i := slices.IndexFunc(p.slots, func(s *slot) bool { return !s.isTaken() && !s.isConnected() })
-	if i < 0 {
+	if i < 0 || p.cancelAttempt != nil || p.isClosed {
 		return
 	}
 	s := p.slots[i]
 	s.takenAt = time.Now()
+	ctx, cancel := context.WithCancel(context.Background())
+	p.cancelAttempt = cancel
 	p.connecting.Go(func() {
-		p.recordAttempt(s.conn.AcquireFunc(context.Background(), func(*pgxpool.Conn) error { return nil }))
+		defer cancel()
+		err := s.conn.AcquireFunc(ctx, func(*pgxpool.Conn) error { return nil })
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		p.cancelAttempt = nil
+		if p.connectErr != nil { // otherwise another attempt has succeeded meanwhile
+			p.connectErr, p.attemptedAt = err, time.Now()
+		}
 		p.freeWhenIdle(s)
 	})
 }

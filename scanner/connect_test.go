@@ -116,3 +116,31 @@ func TestSlowScansLeaveAConnectionWithinALimit(t *testing.T) {
 		t.Error("scans have got both connections")
 	}
 }
+
+func TestHangingAttemptsToConnectNeitherPileUpNorBlockTheClose(t *testing.T) {
+	t.Parallel()
+	config := newTable(t).pool.Config()
+	entered, release := make(chan struct{}, config.MaxConns), make(chan struct{})
+	defer close(release)
+	config.BeforeConnect = func(ctx context.Context, _ *pgx.ConnConfig) error {
+		entered <- struct{}{}
+		<-release
+		return ctx.Err()
+	}
+	p, err := newPool(t.Context(), config)
+	check(t, err)
+	p.mu.Lock()
+	p.connectInBackground()
+	p.connectInBackground()
+	if p.slots[1].isTaken() {
+		t.Error("a second attempt has begun")
+	}
+	p.mu.Unlock()
+	stacktest.Await(t, entered, "the attempt")
+	closed := make(chan struct{})
+	go func() {
+		p.close()
+		close(closed)
+	}()
+	stacktest.Await(t, closed, "the end of the close")
+}

@@ -34,7 +34,7 @@ const (
 // one that has waited longest goes first.
 type pool struct {
 	slots      []*slot        // the spare ones come first
-	connecting sync.WaitGroup // the goroutines of connectInBackground
+	connecting sync.WaitGroup // the goroutine of connectInBackground
 
 	mu      sync.Mutex
 	homes   map[string]*slot          // by schema
@@ -42,8 +42,10 @@ type pool struct {
 	used    [numKinds]int             // the number of slots that each kind is using
 	recheck *time.Timer               // calls assignFreeSlots when a statement may have become slow
 
-	connectErr  error     // the error of the last attempt to connect; nil if that has succeeded
-	attemptedAt time.Time // when an attempt to connect has last begun or failed; valid while connectErr is set
+	connectErr    error              // the error of the last attempt to connect; nil if that has succeeded
+	attemptedAt   time.Time          // when an attempt to connect has last begun or failed; valid while connectErr is set
+	cancelAttempt context.CancelFunc // ends the attempt of connectInBackground; nil if none is running
+	isClosed      bool
 }
 
 // slot is the place of one connection.
@@ -238,11 +240,17 @@ func (p *pool) reset() {
 
 // close closes all connections, within closeTimeout.
 func (p *pool) close() {
+	p.mu.Lock()
+	p.isClosed = true
+	if p.cancelAttempt != nil {
+		p.cancelAttempt()
+	}
+	p.mu.Unlock()
+	p.connecting.Wait()
 	p.recheck.Stop()
 	var closing sync.WaitGroup
 	for _, s := range p.slots {
 		closing.Go(func() { ClosePool(s.conn) })
 	}
 	closing.Wait()
-	p.connecting.Wait() // closing a slot cancels its attempt
 }
