@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/inbox"
 	"github.com/outbox-relay/outbox-relay/internal/failpoint"
@@ -19,9 +18,7 @@ func runMerchant(ctx context.Context, pool *pgxpool.Pool) error {
 	o := inbox.DefaultOptions()
 	o.Name = "merchant-ledger"
 	o.AMQPURLs = []string{os.Getenv("AMQP_URL")}
-	o.Queue = "merchant.payments"
-	o.Declare = declare
-	o.DeadLetterExchange = "merchant.dead"
+	o.RoutingKeys = []string{"payment.captured"}
 	o.Database = pool
 	o.Handle = credit
 	o.Observe = func(*inbox.Message, inbox.Outcome) { failpoint.Here("merchant: committed, not acknowledged") }
@@ -50,29 +47,4 @@ func credit(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 	_, err = tx.Exec(ctx, "insert into merchant.bookings (payment, amount) values ($1, $2)", p.Reference, p.Amount)
 	failpoint.Here("merchant: not committed")
 	return err
-}
-
-// declare declares the queue with its binding to the relay's exchange, and the same for dead letters. Both are quorum queues, because
-// classic ones can lose confirmed messages.
-func declare(ch *amqp.Channel) error {
-	for _, q := range []struct {
-		exchange, kind, queue, key string
-		arguments                  amqp.Table
-	}{
-		{"outbox", amqp.ExchangeTopic, "merchant.payments", "payment.captured", amqp.Table{
-			"x-queue-type": "quorum", "x-delivery-limit": 1000, "x-dead-letter-exchange": "merchant.dead",
-		}},
-		{"merchant.dead", amqp.ExchangeFanout, "merchant.dead", "", amqp.Table{"x-queue-type": "quorum"}},
-	} {
-		if err := ch.ExchangeDeclare(q.exchange, q.kind, true, false, false, false, nil); err != nil {
-			return err
-		}
-		if _, err := ch.QueueDeclare(q.queue, true, false, false, false, q.arguments); err != nil {
-			return err
-		}
-		if err := ch.QueueBind(q.queue, q.key, q.exchange, false, nil); err != nil {
-			return err
-		}
-	}
-	return nil
 }
