@@ -90,20 +90,21 @@ func TestOutageOfTheDatabaseCostsNoAttempt(t *testing.T) {
 	env := newTestEnv(t)
 	o := env.options()
 	o.MaxAttempts = 1
-	env.database.Cut()
 	env.consume(o)
+	env.awaitLine("consuming")
+	env.database.Cut()
 	env.publish(uuid.NewString(), "{}", nil)
 	env.awaitLine("events wait")
 	env.exec("drop function outbox.first_seen") // an error of the inbox must not count as a failure of the event either
 	env.database.Resume(t)
-	stacktest.Eventually(t, "connected", func() bool { return env.database.Accepted() > 0 })
+	env.awaitLine("has no inbox")
 	env.exec(`create function outbox.first_seen(consumer text, event_id uuid) returns boolean language sql as $$ select true $$`)
 	env.await(1, inbox.Handled)
 	env.awaitLine("events are handled again")
 	if env.seen()[inbox.Failed] != 0 {
 		t.Error("a failed attempt was counted")
 	}
-	env.wantOneLine("events wait")
+	env.wantOneLine("has no inbox")
 }
 
 // After an error of the handler its changes and the inbox row are rolled back, and the event is tried again.
@@ -329,7 +330,8 @@ func TestConsumerWaitsForRabbitMQ(t *testing.T) {
 		env.publish(uuid.NewString(), "{}", nil)
 		return env.seen()[inbox.Handled] > 1
 	})
-	env.wantOneLine("no connection")
+	env.wantOneLine("connection refused")
+	env.wantOneLine("the queue was deleted") // a new cause is logged at once
 	if strings.Contains(env.logs.String(), "secret") {
 		t.Error("the log shows a password")
 	}

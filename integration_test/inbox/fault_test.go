@@ -159,9 +159,9 @@ func TestWhatIsNotTheEventsFaultCostsNoAttempt(t *testing.T) {
 		case n <= 3:
 			_, err := tx.Exec(ctx, "do $$ begin raise 'no space left on device' using errcode = '53100'; end $$")
 			return err
-		case n <= 5:
+		case n == 4:
 			return fmt.Errorf("%w: the bank answers 503", inbox.ErrUnavailable)
-		case n <= 9:
+		case n <= 7:
 			_, err := tx.Exec(ctx, "do $$ begin raise 'the server of a foreign table is down' using errcode = '08001'; end $$")
 			return fmt.Errorf("%w: %w", inbox.ErrUnavailable, err)
 		}
@@ -173,7 +173,8 @@ func TestWhatIsNotTheEventsFaultCostsNoAttempt(t *testing.T) {
 	if n := env.count("select count(*) from effects"); n != 1 || env.seen()[inbox.Failed] != 0 {
 		t.Errorf("%d effects, %v", n, env.seen())
 	}
-	env.wantOneLine("events wait")
+	env.wantOneLine("no space left")
+	env.wantOneLine(`error="unavailable`)
 }
 
 // The time that the consumer waits for another transaction with the same event does not count for the timeout of Handle.

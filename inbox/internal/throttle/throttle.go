@@ -11,7 +11,7 @@ import (
 )
 
 // maxCauses is the number of causes of one problem that are logged in a minute.
-const maxCauses = 4
+const maxCauses = 8
 
 // Throttle allows one log line a minute for each cause of a problem. The zero value is ready to use. Any goroutine may
 // call the methods.
