@@ -35,9 +35,9 @@ type Options struct {
 	RoutingKeys []string
 	Exchange    string // the exchange that Queue is bound to; the relay declares the default, "outbox"
 
-	// Queue is the queue with the events. With RoutingKeys its default is Name, and the rest of this comment is taken care of.
+	// Queue is the queue with the events. With RoutingKeys its default is Name.
 	//
-	// It must be a quorum queue or a classic queue, not a stream.
+	// If you declare it yourself, it must be a quorum queue or a classic queue, not a stream.
 	// Declare a quorum queue with a high x-delivery-limit, such as 1000, and with x-dead-letter-exchange, which can be the same as
 	// DeadLetterExchange. Each time the consumer's connection ends, RabbitMQ counts a delivery for all prefetched messages, good or bad. At the
 	// limit, 20 by default in RabbitMQ 4, it sends them to that exchange, or deletes them if there is none.

@@ -291,7 +291,7 @@ func (c *Consumer) countFailure(sessionCtx context.Context, m *Message, failure 
 func (c *Consumer) recordWaiting(sessionCtx context.Context, m *Message, failure error) time.Duration {
 	var seconds float64
 	err := c.callWithFailure(sessionCtx, &seconds, "retry_when_available", m, failure)
-	if err != nil && !isOutage(err) && c.waitNotRecorded.Allow() { // the next attempt reports an outage
+	if err != nil && !isOutage(err) && c.waitNotRecorded.Allow() { // if the database is down, the next attempt logs that
 		c.opts.Logger.Warn("operators can't see that events wait for another service: "+
 			"run `outbox-relay migrate`, and then the SQL that `outbox-relay migrate --grants` prints", "error", err)
 	}

@@ -109,7 +109,7 @@ func (s *session) subscribe(channel *amqp.Channel) (<-chan amqp.Delivery, error)
 	deliveries, err := channel.Consume(s.opts.Queue, "", false, false, false, false, amqp.Table{
 		// AMQP can't ask for the type of a queue. But only streams refuse a consumer priority, and 0 is the default of the other types.
 		"x-priority": int32(0),
-		// At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. This is 23 days.
+		// At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. So set it to 23 days.
 		"x-consumer-timeout": int32(2_000_000_000),
 	})
 	if err != nil {

@@ -14,7 +14,7 @@ def charge(event):
     headers = {"Content-Type": "application/json", "Idempotency-Key": event.id}  # a rollback does not undo the call
     request = urllib.request.Request(PAYMENTS_URL, event.body, headers)
     try:
-        urllib.request.urlopen(request, timeout=10).close()  # less than the consumer's timeout, which counts as a failure
+        urllib.request.urlopen(request, timeout=10).close()  # keep it below the consumer's timeout, or an outage costs attempts
     except urllib.error.HTTPError as error:
         if error.code in (429, 502, 503, 504):
             raise Unavailable(f"the payment service answers {error.code}") from error

@@ -21,6 +21,7 @@ import signal
 import socket
 import threading
 import time
+import traceback
 import types
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -83,15 +84,20 @@ def consume(name, routing_keys, handle, stop=None, *, workers=4, timeout=20, max
     schema: the schema that contains the inbox.
     exchange, queue: the queue, by default NAME, is bound to the exchange. The relay declares the default exchange.
 
-    Raises ValueError if an option is wrong. Raises RuntimeError if ten handlers for each worker hang; then end the process.
+    Raises ValueError if an option is wrong. Raises RuntimeError if ten times as many handlers hang as there are
+    workers; then end the process.
     """
     queue = name if queue is None else queue
     options = types.SimpleNamespace(**locals())
     _check_options(options)
     amqp_parameters = _read_url("AMQP_URL", pika.URLParameters)
+    amqp_parameters.heartbeat = amqp_parameters.heartbeat or 10  # nothing else ends a wait for a silent RabbitMQ
     warn = _throttle_warnings(logger)
     inbox = _Inbox(_read_url("DATABASE_URL", _parse_database_url), options, warn)
-    options.stop = stop or _stop_on_signals()
+    if stop is None:
+        options.stop = threading.Event()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, lambda *_: options.stop.set())
     with contextlib.closing(inbox):
         inbox.maintenance.start()
         while not options.stop.is_set():
@@ -132,10 +138,10 @@ def _check_options(o):
 
 @contextlib.contextmanager
 def _open_channel(connection):
-    """Opens a channel, and makes sure that RabbitMQ closes it, and not pika.
+    """Opens a channel, and in the end makes RabbitMQ close it.
 
-    pika would first cancel the consumer, and requeue the messages that it has not passed on. That changes the order. So
-    in the end this asks for a queue that does not exist. RabbitMQ then closes the channel, and logs that as an error.
+    pika's own close would cancel the consumer, and requeue the messages that it has not passed on. That changes the
+    order. So this asks for a queue that does not exist. RabbitMQ then closes the channel, and logs that as an error.
     """
     channel = connection.channel()
     try:
@@ -174,7 +180,7 @@ def _consume_channel(channel, inbox, options, warn):
             if down_since is not None and time.monotonic() - down_since > _HANDOVER_DELAY:
                 options.logger.warning("the queue is left to other processes until the database answers")
                 break
-            if backlog.size >= options.prefetch and backlog.is_every_key_failing():
+            if backlog.size >= options.prefetch and len(backlog.retries) + backlog.running_retries == len(backlog.by_key):
                 warn(f"the queue waits: the prefetch of {options.prefetch} is used up by failing events "
                      "and later ones with their ordering keys")
             while down_since is None and (delivery := backlog.take()):
@@ -202,7 +208,7 @@ def _subscribe(channel, options, receive):
     for routing_key in options.routing_keys:
         channel.queue_bind(options.queue, options.exchange, routing_key)
     channel.basic_qos(prefetch_count=options.prefetch)
-    # At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. This is 23 days.
+    # At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. So set it to 23 days.
     channel.basic_consume(options.queue, receive, arguments={"x-consumer-timeout": 2_000_000_000})
 
 
@@ -245,7 +251,7 @@ class _Backlog:
         self.size += 1
 
     def take(self):
-        """Returns a delivery for a free worker, if there are both.
+        """Returns the next delivery, unless none is due or no worker is free.
 
         Retries get at most half of the workers, and alternate with first attempts, so that neither can starve the other.
         """
@@ -272,9 +278,6 @@ class _Backlog:
             self.untried.append(deliveries[0])
         else:
             del self.by_key[delivery.key]
-
-    def is_every_key_failing(self):
-        return len(self.retries) + self.running_retries == len(self.by_key)
 
 
 class _Inbox:
@@ -328,7 +331,8 @@ class _Inbox:
         is_new = False
         try:
             with self._transaction() as connection:
-                calls = f"first_seen(%s, %s), {self.schema}.forget_failures(%s, %s)"  # are rolled back if the handler fails
+                # Two calls in one round trip. If the handler fails, the rollback restores the failures.
+                calls = f"first_seen(%s, %s), {self.schema}.forget_failures(%s, %s)"
                 is_new = self._call(connection, calls, event.id, self.options.name, event.id)
                 if is_new:
                     connection.run("the handler", lambda db: self._call_handler(db, event))
@@ -348,12 +352,12 @@ class _Inbox:
             raise TypeError(f"the handler has returned a {type(result).__name__}, which nothing would run")
 
     def has_too_many_hanging_handlers(self):
-        return len(self.running_handlers) > 11 * self.options.workers  # one of the eleven may be within its timeout
+        return len(self.running_handlers) > 10 * self.options.workers
 
     def _record_failure(self, delivery, failure):
         event_id = delivery.event.id
         # PostgreSQL refuses zero bytes, and characters that its encoding lacks.
-        text = f"{type(failure).__name__}: {failure}".encode("unicode_escape").decode()
+        text = "".join(traceback.format_exception_only(failure)).strip().encode("unicode_escape").decode()
         if isinstance(failure, Unavailable):
             self.warn(f"events wait for another service, and no failure is counted; event {event_id}: {text}", "unavailable")
             with self._transaction() as connection:
@@ -385,9 +389,9 @@ class _Inbox:
     def _probe(self):
         started_at = time.monotonic()
         try:
-            # This changes nothing, but it fails on a standby, and if the inbox or the privileges are missing.
-            with self._transaction() as connection:
-                self._call(connection, "end_attempt(%s, %s)", uuid.uuid4())
+            with self._transaction() as connection:  # leaves no row, but fails on a standby, or without a migration or a privilege
+                self._call(connection, "retry_when_available(%s, %s, '')", self.process_id)
+                self._call(connection, "forget_failures(%s, %s)", self.process_id)
             if self.down_since is not None:
                 self.options.logger.info("the database answers")
             self.down_since, self.needs_probe = None, False
@@ -451,10 +455,14 @@ class _Connection:
     def __init__(self, parameters, timeout):
         # Prepared statements would fail behind a pooler in transaction mode.
         db = psycopg.connect(**{"connect_timeout": int(timeout), **parameters}, autocommit=True, prepare_threshold=None)
-        self.socket = socket.fromfd(db.fileno(), socket.AF_INET, socket.SOCK_STREAM)  # a duplicate, which outlives db
+        db.commit = db.rollback = self._refuse  # ORMs call these unasked
+        self.socket = socket.fromfd(db.fileno(), socket.AF_INET, socket.SOCK_STREAM)  # a duplicate, because db may close the original
         self.timeout, self.is_closed = timeout, False
         self.calls, self.results = SimpleQueue(), SimpleQueue()
         threading.Thread(target=self._serve, args=(db,), daemon=True).start()
+
+    def _refuse(self):
+        raise RuntimeError("a handler must not commit or roll back")
 
     def _serve(self, db):
         with contextlib.closing(db):
@@ -507,7 +515,7 @@ _attempts = set()  # for each running attempt, a threading.Event that is set at 
 
 @contextlib.contextmanager
 def _admit(is_alone):
-    """Runs its block after all earlier ones if is_alone is true, and otherwise after those that run alone."""
+    """A read-write lock for an attempt, which holds it exclusively if is_alone is true."""
     with _admission:
         if is_alone:
             for ended in _attempts.copy():
@@ -552,10 +560,3 @@ def _parse_database_url(url):
     if "@" in parameters.get("host", "") + parameters.get("dbname", ""):
         raise ValueError("a part of the password was taken for the host or the database")
     return {"keepalives_idle": 20, **parameters}  # so that a firewall does not forget an idle connection
-
-
-def _stop_on_signals():
-    stop = threading.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: stop.set())
-    return stop

@@ -3,13 +3,14 @@ import { consume, Unavailable, type OutboxEvent } from './consumer.ts'
 
 const { PAYMENTS_URL, WORKERS, PREFETCH, TIMEOUT_SECONDS, QUEUE } = process.env
 const paymentsUrl = new URL(PAYMENTS_URL ?? 'http://localhost:8000/charges')
+if (paymentsUrl.username || paymentsUrl.password) throw new Error('PAYMENTS_URL must have no login, because fetch refuses it')
 
 async function charge (event: OutboxEvent): Promise<void> {
   const response = await fetch(paymentsUrl, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', 'Idempotency-Key': event.id }, // a rollback does not undo the call
     body: event.body.toString(),
-    signal: AbortSignal.timeout(10_000) // less than the consumer's timeout, which counts as a failure
+    signal: AbortSignal.timeout(10_000) // keep it below the consumer's timeout, or an outage costs attempts
   }).catch((cause) => { throw new Unavailable('the payment service does not answer', { cause }) })
   await response.body?.cancel() // frees the connection
   if ([429, 502, 503, 504].includes(response.status)) throw new Unavailable(`the payment service answers ${response.status}`)

@@ -9,6 +9,7 @@
 // Node.js 22.18 or newer runs this file itself, if package.json has "type": "module".
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect } from 'node:util'
 import amqp from 'amqplib'
 import pg from 'pg'
 
@@ -194,7 +195,7 @@ async function subscribe (channel: amqp.Channel, settings: Settings, receive: (m
   })
   for (const routingKey of settings.routingKeys) await channel.bindQueue(settings.queue, settings.exchange, routingKey)
   await channel.prefetch(settings.prefetch)
-  // At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. This is 23 days.
+  // At its consumer timeout RabbitMQ 4.3 takes back only the oldest messages, which changes the order. So set it to 23 days.
   await channel.consume(settings.queue, receive, { arguments: { 'x-consumer-timeout': 2_000_000_000 } })
 }
 
@@ -234,8 +235,8 @@ class Backlog {
     this.size++
   }
 
-  // Returns a delivery for a free worker, if there are both. Retries get at most half of the workers, and alternate with
-  // first attempts, so that neither can starve the other.
+  // Returns the next delivery, unless none is due or no worker is free. Retries get at most half of the workers, and
+  // alternate with first attempts, so that neither can starve the other.
   take (): Delivery | undefined {
     const canRetry = this.retries[0]?.retryAt <= performance.now() && this.runningRetries < Math.max(1, Math.floor(this.workers / 2))
     if (this.running === this.workers || (!canRetry && this.untried.length === 0)) return
@@ -332,19 +333,24 @@ class Inbox {
       })
     } catch (error) {
       if (!isHandlerCalled) throw error
-      return error instanceof Error ? error : new Error(String(error))
+      return error instanceof Error ? error : new Error(inspect(error))
     }
   }
 
-  // Parts of a handler can outlive it, as in a Promise.all that fails. So it gets a client that refuses late queries,
-  // which would run in the transaction of another event.
+  // The handler gets a client that can't end the transaction or return to the pool, which ORMs do unasked. It also refuses
+  // queries after the handler's end, as in a Promise.all that has failed, because they would join another transaction.
   private async callHandler (db: pg.PoolClient, event: OutboxEvent): Promise<void> {
     let hasEnded = false
-    const query = (...args: unknown[]) => hasEnded
-      ? Promise.reject(new Error(`the handler of event ${event.id} has ended, so it can't use db`))
-      : Reflect.apply(db.query, db, args)
+    const query = (...args: any[]) => {
+      if (hasEnded) throw new Error(`the handler of event ${event.id} has ended, so it can't use db`)
+      if (/^\s*(begin|start|commit|end|abort|rollback(?!.*\sto\s))\b/i.test(args[0]?.text ?? args[0])) {
+        throw new Error('a handler must not begin, commit or roll back a transaction')
+      }
+      return Reflect.apply(db.query, db, args)
+    }
+    const client = Object.assign(Object.create(db), { query, release () {} })
     try {
-      await withTimeout(this.settings.handle(Object.assign(Object.create(db), { query }), event), this.settings.timeout, 'the handler')
+      await withTimeout(this.settings.handle(client, event), this.settings.timeout, 'the handler')
     } finally {
       hasEnded = true
     }
@@ -380,8 +386,10 @@ class Inbox {
   private async probe (): Promise<void> {
     const startedAt = performance.now()
     try {
-      // This changes nothing, but it fails on a standby, and if the inbox or the privileges are missing.
-      await this.transaction((db) => this.call(db, 'end_attempt($1, $2)', randomUUID()))
+      await this.transaction(async (db) => { // leaves no row, but fails on a standby, or without a migration or a privilege
+        await this.call(db, "retry_when_available($1, $2, '')", this.processId)
+        await this.call(db, 'forget_failures($1, $2)', this.processId)
+      })
       if (this.downSince !== undefined) this.settings.logger.info('the database answers')
       this.downSince = undefined
       this.needsProbe = false
@@ -443,7 +451,7 @@ class MustRunAlone extends Error {}
 const allAttempts = new Set<Promise<Outcome>>() // of all consumers in this process, because a crash ends them all
 let lastAttemptAlone: Promise<Outcome> | undefined
 
-// Runs attempt after all earlier ones if isAlone is true, and otherwise after those that run alone.
+// Runs attempt under a read-write lock, which it holds exclusively if isAlone is true.
 async function admit (isAlone: boolean, attempt: () => Promise<Outcome>): Promise<Outcome> {
   const outcome = Promise.allSettled(isAlone ? allAttempts : [lastAttemptAlone]).then(attempt)
   if (isAlone) lastAttemptAlone = outcome

@@ -25,7 +25,7 @@ import (
 
 var (
 	paymentsURL = cmp.Or(os.Getenv("PAYMENTS_URL"), "http://localhost:8000/charges")
-	client      = http.Client{Timeout: 10 * time.Second} // less than the consumer's timeout, which counts as a failure
+	client      = http.Client{Timeout: 10 * time.Second} // keep it below the consumer's timeout, or an outage costs attempts
 )
 
 func charge(ctx context.Context, m *inbox.Message) error {
