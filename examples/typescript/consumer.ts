@@ -59,10 +59,10 @@ export interface OutboxEvent {
 }
 
 /** A handler throws Poison if a retry can't help. The event is then given up at once. */
-export class Poison extends Error {}
+export class Poison extends Error { override name = 'Poison' }
 
 /** A handler throws Unavailable if another service is down. The event then waits, and uses up no attempt. */
-export class Unavailable extends Error {}
+export class Unavailable extends Error { override name = 'Unavailable' }
 
 const maxCrashes = 3 // an event is given up when this many of its redeliveries have killed the process
 const brokerTimeout = 20_000 // for connecting and for subscribing
