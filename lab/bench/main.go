@@ -43,12 +43,17 @@ var scenarios = []scenario{
 	{"tenants", tenants},
 	{"peers", peers},
 	{"compare", compare},
+	{"consumers", consumers},
+	{"outage", outage},
 }
+
+// onlyByName are the scenarios that run only if -run has their name, because they need Node.js and Python.
+var onlyByName = []string{"consumers", "outage"}
 
 // scenarioParts has the names of the parts that -run can select, by scenario.
 var scenarioParts = map[string][]string{
 	"calm": calmParts(), "commits": commitsParts, "day": dayParts(), "tenants": tenantsParts, "compare": compareParts(),
-	"recovery": recoveryParts(),
+	"recovery": recoveryParts(), "consumers": consumersParts,
 }
 
 const defaultDuration = 30 * time.Second
@@ -69,6 +74,9 @@ func (s scenario) selectedParts(selections []selection) *regexp.Regexp {
 	var patterns []string
 	parts := scenarioParts[s.name]
 	for _, selected := range selections {
+		if slices.Contains(onlyByName, s.name) && !strings.Contains(selected.scenarios.String(), s.name) {
+			continue
+		}
 		if selected.scenarios.MatchString(s.name) && (parts == nil || slices.ContainsFunc(parts, selected.parts.MatchString)) {
 			patterns = append(patterns, "(?:"+selected.parts.String()+")")
 		}
