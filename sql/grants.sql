@@ -45,6 +45,9 @@ begin
   grant select, insert, update, delete on outbox.owner, outbox.relays, outbox.source to outbox_relay;
   grant select, update on sequence outbox.heartbeat to outbox_relay;
   grant execute on function outbox.extend_timeline to outbox_relay;
+  -- Only for counting the failures of consumers. Their errors are left out, because these may contain private data.
+  grant select (consumer, event_id) on outbox.inbox to outbox_relay;
+  grant select (consumer, event_id, failed_at, is_given_up, waiting_since) on outbox.inbox_failures to outbox_relay;
 
   -- For people on call. They may read events and insert a test event. They redeliver, correct, discard, pause and resume with functions that
   -- run with the rights of the schema's owner.

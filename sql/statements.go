@@ -29,6 +29,8 @@ type Statements struct {
 	Gauges         string
 	SaveReport     string
 	CountBacklog   string
+
+	CountConsumerEvents string
 }
 
 // ForRelay returns the Statements for a schema.
@@ -55,7 +57,12 @@ type DatabaseStatements struct {
 	FindSchemas     string
 	InspectSchema   string
 	Setup           string
+
+	CheckInboxAccess string
 }
+
+// InboxAccess is the row of the statement CheckInboxAccess.
+type InboxAccess struct{ MayCount, MayList bool }
 
 // ForDatabase returns the DatabaseStatements. Do not change them.
 var ForDatabase = sync.OnceValue(func() *DatabaseStatements { return load[DatabaseStatements]("") })
@@ -89,6 +96,11 @@ type OperatorStatements struct {
 	Relays             string
 	RecentReports      string
 	LostRelays         string
+
+	CountConsumerEvents  string
+	ListConsumerFailures string
+	ListGivenUp          string
+	IsInboxOnly          string
 }
 
 // ForOperators returns the OperatorStatements for a schema.

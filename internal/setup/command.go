@@ -11,7 +11,11 @@ const defaultSchema = "outbox"
 
 // AddOutboxFlag makes a command line such as "outbox-relay show ID" work on a certain outbox. name is empty unless the outbox is one of many.
 // It adds --outbox NAME, or without a name --schema SCHEMA, unless that is the default or empty. An empty command stays empty.
+// In a pipe, the second command gets the flag, too, unless it names another database.
 func AddOutboxFlag(command, name, schema string) string {
+	if first, second, isPipe := strings.Cut(command, " | "); isPipe && !strings.Contains(second, "--database-url") {
+		return AddOutboxFlag(first, name, schema) + " | " + AddOutboxFlag(second, name, schema)
+	}
 	var flag string
 	switch {
 	case command == "":

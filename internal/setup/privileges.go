@@ -70,6 +70,9 @@ func checkGrants(role string, privileges []Privilege) Finding {
 		if p.Role != "outbox_relay" || p.IsGranted == nil || *p.IsGranted {
 			continue
 		}
+		if strings.HasPrefix(p.Object, "inbox") { // only for a metric; doctor warns of it
+			continue
+		}
 		name := p.Privilege + " on " + p.Kind + " " + p.QuotedObject
 		missing = append(missing, name)
 		statements = append(statements, "grant "+name+" to "+quoteIdentifier(role))

@@ -13,6 +13,13 @@ create or replace view {{.schema}}.schema_version as select 3 as version, 1 as o
 alter table {{.schema}}.inbox_failures add column waiting_since timestamptz;
 comment on column {{.schema}}.inbox_failures.waiting_since is 'since when each attempt has found another service unavailable; null after any other failure';
 
+-- Finds the newest failures of each consumer and state, for `status` and the metrics. An event that never fails has no
+-- row in this table, so the index costs it nothing.
+create index inbox_failures_by_state on {{.schema}}.inbox_failures (
+  consumer,
+  (case when is_given_up then 'given_up' when waiting_since is not null then 'waiting' else 'failing' end),
+  failed_at);
+
 -- Records that the event waits because another service is unavailable, and returns the seconds until the next attempt. Call it in a new
 -- transaction, after the failed one was rolled back. It counts no failed attempt, so the event is not given up however long it waits.
 --
@@ -62,3 +69,9 @@ as $$
                   failed_at = now(), last_error = excluded.last_error, is_given_up = false, queue = null, waiting_since = null
   returning attempts
 $$;
+
+-- The new function must belong to the owner of the others, also if a superuser runs this migration.
+execute (
+  select format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole)
+  from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
+  where nspname = {{.schema_literal}} and existing.proname = 'notify_relays' and added.proname = 'retry_when_available');

@@ -46,6 +46,10 @@ type Change struct {
 	Rate   float64      `json:"rate"`   // maximum number of events to redeliver per second, or 0 for no limit
 	Queue  *string      `json:"queue"`  // the only queue that gets redelivered events; nil for all that are bound for them
 
+	// QueueByID has the only queue that gets each of IDs, unless Queue is set. If it is not nil, the events are
+	// redelivered in the order in which they were inserted.
+	QueueByID map[string]string `json:"-"`
+
 	Correction *Correction `json:"-"` // nil unless Action is correct
 
 	mu          sync.Mutex
@@ -160,7 +164,6 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 	switch c.Action {
 	case "redeliver":
 		statement = o.sql.Redeliver
-		args["queue"] = c.Queue
 		args["bulk"] = s.Count > maxLiveRedelivery
 		args["rate"] = nil
 	case "correct":
@@ -191,7 +194,15 @@ func (o *Outbox) Apply(ctx context.Context, c *Change, s Selection, progress fun
 			return err
 		}
 		defer func() { progress(r) }()
-		return scanner.Bisect(ctx, ids, change, refused)
+		for queue, ids := range c.groupByQueue(ids) {
+			if c.Action == "redeliver" {
+				args["queue"] = zeronull.Text(queue)
+			}
+			if err := scanner.Bisect(ctx, ids, change, refused); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return r, fmt.Errorf("after %d events were changed: %w", r.Changed, o.explain(ctx, err))

@@ -67,6 +67,7 @@ func TestShowIsSmallWhateverConsumersWrite(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.event("PUBLISHED")
+	const maxConsumers = 1000 // see sql/fragment/consumer_names.sql
 	b.exec("insert into inbox select n, $1, 'infinity' from generate_series(1, 2 * $2) n", id, maxConsumers)
 	b.exec("insert into inbox_failures values (repeat('c', 50000), $1, 1, '-infinity', repeat('e', 1000000), true, repeat('q', 1000000))", id)
 	if text, err := json.Marshal(b.show(id)); err != nil || len(text) > 100*maxConsumers {

@@ -52,6 +52,8 @@ type EventPage struct {
 	Next   string  `json:"next"` // cursor for PageRequest.After of the next page; empty on the last page
 	// Unordered is true if the order may be wrong, because the list is sorted by id, and some ids do not begin with the time.
 	Unordered bool `json:"unordered"`
+	// Elsewhere is the result of ListGivenUpElsewhere. Only the command list sets it.
+	Elsewhere []GivenUpEvent `json:"only_in_inbox,omitempty"`
 }
 
 // maxLimit is the maximum number of events or ordering keys on a page.

@@ -63,6 +63,13 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 			return nil, err
 		}
 	}
+	if c.QueueByID != nil {
+		if p.IDs, err = query(ctx, o, o.sql.SortNewestFirst, pgx.StrictNamedArgs{"event_ids": ids}, pgx.RowTo[string]); err != nil {
+			return nil, fmt.Errorf("sorting the events: %w", o.explain(ctx, err))
+		}
+		slices.Reverse(p.IDs)
+		p.Warnings = c.describeQueues()
+	}
 	if err := o.countSelected(ctx, p); err != nil {
 		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
 	}
@@ -207,7 +214,7 @@ func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []strin
 	case risks.SingleQueueCount > 0 && c.Action == "correct":
 		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and still go only there, "+
 			"whatever their exchange and routing key are", risks.SingleQueueCount, *risks.ExampleQueue))
-	case risks.SingleQueueCount > 0:
+	case risks.SingleQueueCount > 0 && c.QueueByID == nil:
 		warnings = append(warnings, fmt.Sprintf("%d of them were redelivered only to one queue, such as %q, and have not "+
 			"reached it: unless you name it again, each queue that is bound for them gets them", risks.SingleQueueCount, *risks.ExampleQueue))
 	}

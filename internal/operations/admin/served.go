@@ -45,7 +45,7 @@ func (d *Directory) Find(name string) (ServedOutbox, bool) {
 // Reading is the result of reading one of the outboxes of a Directory.
 type Reading struct {
 	ServedOutbox
-	Status *Status // only the counts, the pauses and the relays; nil if Err is set, or if the relay has a DatabaseProblem
+	Status *Status // only the counts, pauses, relays and consumers; nil if Err is set, or if the relay has a DatabaseProblem
 	Err    error
 }
 
@@ -86,11 +86,15 @@ func (s *ServedOutbox) readCounts(ctx context.Context, timeout time.Duration) (*
 	if err := CheckNotLocked(ctx, s.DB, s.Schema, false); err != nil {
 		return nil, err
 	}
-	status, err := New(s.DB, s.Schema).readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
+	o := New(s.DB, s.Schema)
+	status, err := o.readCounts(ctx, countLimits{events: maxCountedEvents / 10, keys: 1000})
 	if err != nil {
 		return nil, err
 	}
 	if status.Relays, err = ConnectedRelays(ctx, s.DB, s.Schema); err != nil {
+		return nil, err
+	}
+	if err := status.readInbox(ctx, o); err != nil {
 		return nil, err
 	}
 	return status, nil

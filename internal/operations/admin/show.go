@@ -101,9 +101,16 @@ type Payload struct {
 }
 
 // NotFoundError means that there is no event with this id.
-type NotFoundError struct{ ID uuid.UUID }
+type NotFoundError struct {
+	ID          uuid.UUID
+	Consumers   []ConsumerState // what the inbox knows about it
+	IsInboxOnly bool            // as in Status; false if Consumers is empty
+}
 
 func (e *NotFoundError) Error() string {
+	if len(e.Consumers) > 0 {
+		return fmt.Sprintf("there is no event %s in this outbox: it comes from another one, or was pruned", e.ID)
+	}
 	return fmt.Sprintf("there is no event %s: it was never committed, or published so long ago that it was pruned", e.ID)
 }
 
@@ -126,7 +133,7 @@ func (o *Outbox) Show(ctx context.Context, id uuid.UUID, maxPayloadSize int64) (
 	args := pgx.StrictNamedArgs{"event_id": id.String(), "max_payload_size": maxPayloadSize, "max_counted": MaxCountedWaiting}
 	row, err := queryRow(ctx, o, o.sql.ShowEvent, args, pgx.RowToStructByNameLax[eventRow])
 	if errors.Is(err, pgx.ErrNoRows) {
-		return nil, &NotFoundError{id}
+		return nil, o.explainNotFound(ctx, id)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading event %s: %w", id, o.explain(ctx, err))

@@ -58,6 +58,13 @@ type Status struct {
 	HeldEvents int64 `json:"held_events"`
 	// RejectedEvents wait until RabbitMQ accepts events of their type again.
 	RejectedEvents int64 `json:"events_waiting_for_destination"`
+
+	// Consumers has the failures in this schema's inbox. It is null if that can't be read, and ConsumersNote says why.
+	Consumers     []ConsumerFailures `json:"consumers"`
+	ConsumersNote string             `json:"consumers_note,omitempty"`
+	IsInboxLocked bool               `json:"-"`
+	// IsInboxOnly reports whether consumers use the schema, but neither producers nor relays.
+	IsInboxOnly bool `json:"inbox_only"`
 }
 
 // ConnectedRelay is a relay that is connected to this database and works on this schema.
@@ -165,6 +172,9 @@ func (o *Outbox) readStatus(ctx context.Context) (*Status, error) {
 		return nil, err
 	}
 	if err := status.readOwner(ctx, o); err != nil {
+		return nil, err
+	}
+	if err := status.readInbox(ctx, o); err != nil {
 		return nil, err
 	}
 	return status, status.readRecentReports(ctx, o)

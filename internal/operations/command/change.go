@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/user"
 	"slices"
@@ -25,6 +26,7 @@ type RedeliverCommand struct {
 	ChangeFlags
 	Rate  float64 `name:"rate" placeholder:"N" help:"Maximum number of events per second in all outboxes together, to protect RabbitMQ and the consumers; if not given, there is no limit."`
 	Queue *string `name:"queue" placeholder:"NAME" help:"Send the events only to this queue; if not given, to each queue that is bound for them."`
+	Stdin bool    `name:"stdin" help:"Read the events from the output of list --for-redeliver. Without --queue, each goes only to the queue that it came from."`
 }
 
 // CorrectCommand changes the messages of FAILED, DEAD and held events, and makes relays publish them.
@@ -51,7 +53,18 @@ type ChangeFlags struct {
 
 // Run redelivers the selected events.
 func (c *RedeliverCommand) Run(ctx context.Context, env *Env) error {
-	return c.run(ctx, env, &admin.Change{Request: admin.Request{Action: "redeliver"}, Rate: c.Rate, Queue: c.Queue})
+	change := &admin.Change{Request: admin.Request{Action: "redeliver"}, Rate: c.Rate, Queue: c.Queue}
+	if c.Stdin {
+		if len(c.IDs) > 0 {
+			return &UsageError{"give either ids or --stdin, not both"}
+		}
+		queues, err := readWithContext(ctx, func() (map[string]string, error) { return readPipedEvents(env.Stdin) })
+		if err != nil {
+			return fmt.Errorf("reading standard input: %w", err)
+		}
+		c.IDs, change.QueueByID = slices.Sorted(maps.Keys(queues)), queues
+	}
+	return c.run(ctx, env, change)
 }
 
 // Run corrects the selected events.

@@ -38,7 +38,10 @@ func (c *DoctorCommand) Run(ctx context.Context, env *Env) error {
 	if brokerCheck.Wait(); err != nil {
 		return err
 	}
-	findings = append(findings, ofBrokers...)
+	isInboxOnly := slices.ContainsFunc(findings, func(f setup.Finding) bool { return f.Check == doctor.InboxOnlyCheck })
+	if c.IsMany || !isInboxOnly { // without a relay, there are no settings for RabbitMQ
+		findings = append(findings, ofBrokers...)
+	}
 	failures := 0
 	for _, f := range findings {
 		if f.Level == setup.Failure {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/outbox-relay/outbox-relay/event"
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
@@ -17,6 +18,8 @@ type ListCommand struct {
 	Limit       int    `name:"limit" default:"50" placeholder:"N" help:"Maximum number of lines for each outbox, 1 to 10000."`
 	After       string `name:"after" placeholder:"CURSOR" help:"Show the next part of a long list. The previous part ends with the cursor."`
 	OldestFirst bool   `name:"oldest-first" help:"List the oldest events first, not the newest."`
+
+	ForRedeliver bool `name:"for-redeliver" help:"With --given-up-by: print the id and the queue of all such events, also of other outboxes, for redeliver --stdin."`
 	Output
 	OutboxFlags
 }
@@ -33,6 +36,10 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 		return &UsageError{err.Error()}
 	case c.Held && (!filter.Empty() || c.After != "" || c.OldestFirst):
 		return &UsageError{"--held lists all ordering keys whose events wait: give no filter, --after or --oldest-first"}
+	case c.ForRedeliver && !c.hasOnlyConsumer():
+		return &UsageError{"--for-redeliver needs --given-up-by, and takes no other filter and no --after"}
+	case c.ForRedeliver:
+		return c.listForRedeliver(ctx, env)
 	case c.IsMany && c.After != "":
 		return errNeedsOneOutbox
 	}
@@ -45,8 +52,18 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 		return c.listHeld(ctx, env, outboxes)
 	}
 	pages := forEachOpen(ctx, outboxes, func(a *admin.Outbox, _ *outbox) (*admin.EventPage, error) {
-		return a.List(ctx, filter, admin.PageRequest{After: c.After, Limit: c.Limit, OldestFirst: c.OldestFirst})
+		page, err := a.List(ctx, filter, admin.PageRequest{After: c.After, Limit: c.Limit, OldestFirst: c.OldestFirst})
+		if err == nil && c.hasOnlyConsumer() {
+			page.Elsewhere, err = a.ListGivenUpElsewhere(ctx, c.GivenUpBy, c.Limit)
+		}
+		return page, err
 	})
+	c.printEvents(c.text(env), outboxes, pages)
+	return finish(env, c.Output, &c.OutboxFlags, outboxes, pages)
+}
+
+// printEvents prints the pages as one table.
+func (c *ListCommand) printEvents(w io.Writer, outboxes []*outbox, pages []*admin.EventPage) {
 	t, notes, hint := table{header: "ID\tSTATUS\tAGE\tTYPE\tAGGREGATE\tATTEMPTS\tOUTCOME\tLAST ERROR"}, "", ""
 	for o, page := range succeeded(outboxes, pages) {
 		for i := range page.Events {
@@ -67,9 +84,16 @@ func (c *ListCommand) Run(ctx context.Context, env *Env) error {
 	if c.GivenUpBy != "" {
 		notes += admin.GivenUpNote + "\n"
 	}
-	t.print(c.text(env), outboxes, "no such events")
-	fmt.Fprint(c.text(env), hint, notes)
-	return finish(env, c.Output, &c.OutboxFlags, outboxes, pages)
+	elsewhere, howToSend := c.describeElsewhere(outboxes, pages)
+	if len(t.rows) > 0 || len(elsewhere.rows) == 0 {
+		t.print(w, outboxes, "no such events")
+		fmt.Fprint(w, hint, notes)
+	}
+	if len(elsewhere.rows) > 0 {
+		fmt.Fprintln(w, "only the inbox knows these events, because they come from another outbox, or were pruned:")
+		elsewhere.print(w, outboxes, "")
+		fmt.Fprint(w, howToSend)
+	}
 }
 
 // listHeld prints the ordering keys whose events wait for a FAILED or a DEAD event.

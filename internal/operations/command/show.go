@@ -3,6 +3,7 @@ package command
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -50,6 +51,9 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 		a.Name = o.name
 		return a.Show(ctx, uuid.MustParse(c.ID), maxPayloadSize)
 	})
+	if notFound, ok := errors.AsType[*admin.NotFoundError](err); ok && len(notFound.Consumers) > 0 {
+		return c.printFromInbox(env.Stdout, notFound)
+	}
 	if err != nil {
 		return err
 	}
@@ -57,6 +61,22 @@ func (c *ShowCommand) Run(ctx context.Context, env *Env) error {
 		return json.NewEncoder(env.Stdout).Encode(d)
 	}
 	return printEvent(env.Stdout, d)
+}
+
+// printFromInbox prints what the inbox knows about an event that the outbox lacks. It returns e, unless the schema is
+// only an inbox, where nobody expects the event.
+func (c *ShowCommand) printFromInbox(w io.Writer, e *admin.NotFoundError) (err error) {
+	if !c.isJSON() {
+		fmt.Fprintln(w, "event", e.ID)
+		const note = "for the event itself, run this command on the producer's outbox"
+		printConsumers(w, &admin.Detail{Consumers: e.Consumers, ConsumersNote: note, Now: time.Now()})
+	} else if e.IsInboxOnly {
+		err = json.NewEncoder(w).Encode(map[string]any{"id": e.ID, "consumers": e.Consumers})
+	}
+	if !e.IsInboxOnly {
+		return e
+	}
+	return err
 }
 
 func printEvent(w io.Writer, d *admin.Detail) error {

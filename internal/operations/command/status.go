@@ -119,7 +119,12 @@ func printStatus(w io.Writer, o *outbox, st *doctor.Status) error {
 	} else if err := printFindings(t, st.Problems); err != nil {
 		return err
 	}
+	printConsumerNotes(t, st.Status)
 	fmt.Fprintln(t)
+	if st.IsInboxOnly {
+		fmt.Fprintln(t, "only the inbox of this schema is in use; the events are in the outboxes of their producers")
+		return t.Flush()
+	}
 	for _, c := range st.StatusCounts() {
 		about := ""
 		if c.IsEstimated {
@@ -141,6 +146,18 @@ func printStatus(w io.Writer, o *outbox, st *doctor.Status) error {
 	printRelays(t, st.Status)
 	printTuning(t, st.Tuning)
 	return t.Flush()
+}
+
+// printConsumerNotes prints the facts about consumers that are no problems.
+func printConsumerNotes(w io.Writer, st *admin.Status) {
+	if st.ConsumersNote != "" && !st.IsInboxLocked {
+		fmt.Fprintf(w, "(%s)\n", st.ConsumersNote)
+	}
+	for _, c := range st.Consumers {
+		if !c.IsProblem() {
+			fmt.Fprintf(w, "(%s)\n", c.Describe())
+		}
+	}
 }
 
 // formatSeconds formats a duration, or returns "-" if seconds is nil.

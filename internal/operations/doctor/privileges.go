@@ -27,6 +27,10 @@ var featurePrivileges = map[string]string{
 	"outbox_operator: execute on function correct":          "correct events",
 	"outbox_consumer: execute on function give_up":          "record which events it gives up",
 	"outbox_consumer: execute on function retry_or_give_up": "retry events with the consumers in TypeScript and Python",
+
+	"outbox_consumer: execute on function retry_when_available": "record that an event waits for another service",
+	"outbox_relay: select on table inbox":                       "tell which failed events consumers have handled since",
+	"outbox_relay: select on table inbox_failures":              "count the failures of consumers for the metrics",
 }
 
 // checkPrivileges checks which commands of outbox-relay the current database role may run.

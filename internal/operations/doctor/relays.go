@@ -167,6 +167,8 @@ func judgeRelays(s *admin.Status) (f findings) {
 	case len(names) > 0:
 		f.warn("relays", "no relay owns the outbox; connected: "+connected,
 			advise("see their logs; a relay takes the outbox only if it can use RabbitMQ and write to PostgreSQL"))
+	case s.IsInboxOnly:
+		f.ok(InboxOnlyCheck, "consumers use this schema, and it has no events, so it needs no relay")
 	default:
 		f.warn("relays", "no relay is connected",
 			advise("if one runs, see its log, because it may be unable to log in; otherwise start one: outbox-relay run"))

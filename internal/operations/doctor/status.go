@@ -85,7 +85,7 @@ func (c *checker) checkEvents(ctx context.Context, _ string) error {
 	return err
 }
 
-// readAndJudge returns the status of an outbox, and the findings about its events and relays.
+// readAndJudge returns the status of an outbox, and the findings about its events, consumers and relays.
 func readAndJudge(ctx context.Context, db sql.Database, schema string) (*admin.Status, []setup.Finding, error) {
 	o := admin.New(db, schema)
 	status, err := admin.ReadStatus(ctx, db, schema)
@@ -97,7 +97,7 @@ func readAndJudge(ctx context.Context, db sql.Database, schema string) (*admin.S
 		const maxGroups = 100
 		failures, err = o.Failures(ctx, maxGroups)
 	}
-	return status, append(judgeEvents(status, failures), judgeRelays(status)...), err
+	return status, slices.Concat(judgeEvents(status, failures), judgeConsumers(status), judgeRelays(status)), err
 }
 
 // lateness returns how long ago the oldest event should have been sent, or 0 if that is less than maxLateness.

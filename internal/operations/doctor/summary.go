@@ -54,6 +54,7 @@ func Summarize(readings []admin.Reading) []Summary {
 			found = append(found, FromError(DatabaseCheck, r.Err))
 		} else if r.Status != nil {
 			found = append(found, judgeEvents(r.Status, nil)...)
+			found = append(found, judgeConsumers(r.Status)...)
 			found = append(found, judgeReports(r.Status.Relays)...)
 		}
 		summaries[i] = NewSummary(r.Name, r.Schema, r.Status, found)
