@@ -42,6 +42,19 @@ type Database interface {
 	SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults
 }
 
+// WithoutJIT returns a Database whose statements PostgreSQL does not compile. Use it for a statement whose cost is
+// estimated far too high, because compiling can take a hundred times as long as executing it.
+func WithoutJIT(db Database) Database { return withoutJIT{db} }
+
+type withoutJIT struct{ db Database }
+
+func (w withoutJIT) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
+	extended := &pgx.Batch{}
+	extended.Queue("select pg_catalog.set_config('jit', 'off', true)")
+	extended.QueuedQueries = append(extended.QueuedQueries, batch.QueuedQueries...)
+	return w.db.SendBatch(ctx, extended)
+}
+
 // Query executes a statement, and calls read with its rows. Unless [SetSearchPath] has done so for the session, Query first sets the
 // search_path, in the same transaction and the same round trip.
 func Query(ctx context.Context, db Database, text string, args pgx.StrictNamedArgs, read func(pgx.Rows) error) error {

@@ -30,7 +30,7 @@ func (o *Outbox) ForEachGivenUp(ctx context.Context, consumer string, visit func
 		return err
 	}
 	args := pgx.StrictNamedArgs{"consumer": consumer, "elsewhere_only": false, "max_events": nil}
-	return o.explain(ctx, sql.Query(ctx, o.db, o.sql.ListGivenUp, args, func(rows pgx.Rows) error {
+	return o.explain(ctx, sql.Query(ctx, sql.WithoutJIT(o.db), o.sql.ListGivenUp, args, func(rows pgx.Rows) error {
 		var e GivenUpEvent
 		columns := []any{&e.ID, &e.Queue, &e.Attempts, &e.GivenUpAt, &e.LastError}
 		_, err := pgx.ForEachRow(rows, columns, func() error {
@@ -44,7 +44,7 @@ func (o *Outbox) ForEachGivenUp(ctx context.Context, consumer string, visit func
 // ListGivenUpElsewhere returns the last events that a consumer has given up, and that this outbox does not have.
 func (o *Outbox) ListGivenUpElsewhere(ctx context.Context, consumer string, limit int) ([]GivenUpEvent, error) {
 	args := pgx.StrictNamedArgs{"consumer": consumer, "elsewhere_only": true, "max_events": limit}
-	events, err := query(ctx, o, o.sql.ListGivenUp, args, pgx.RowToStructByName[GivenUpEvent])
+	events, err := sql.QueryAll(ctx, sql.WithoutJIT(o.db), o.sql.ListGivenUp, args, pgx.RowToStructByName[GivenUpEvent])
 	return events, o.explain(ctx, err)
 }
 

@@ -100,6 +100,6 @@ func (o *Outbox) readConsumerFailures(ctx context.Context) ([]ConsumerFailures, 
 	if access.MayList {
 		statement = o.sql.ListConsumerFailures
 	}
-	found, err := query(ctx, o, statement, nil, pgx.RowToStructByNameLax[ConsumerFailures])
+	found, err := sql.QueryAll(ctx, sql.WithoutJIT(o.db), statement, nil, pgx.RowToStructByNameLax[ConsumerFailures])
 	return slices.DeleteFunc(found, func(c ConsumerFailures) bool { return c.Events == 0 && !c.IsLowerBound }), err
 }
