@@ -216,3 +216,38 @@ func TestPruneInboxGoesBatchByBatchAndSparesTheYoung(t *testing.T) {
 		t.Errorf("by default 30 days, but %d were deleted", deleted)
 	}
 }
+
+func TestWaitingForAnotherServiceCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	conn, id := migrated(t), uuid.NewString()
+	const (
+		wait = "select outbox.retry_when_available('billing', $1, 'down')"
+		fail = "select outbox.count_failure('billing', $1, 'wrong')"
+		row  = `select concat_ws(' ', attempts, last_error, queue, case when is_given_up then 'given up' end,
+			case when waiting_since = failed_at then 'begins' when waiting_since < failed_at then 'waits' end,
+			(select 'running' from outbox.inbox_attempts)) from outbox.inbox_failures`
+	)
+	for i, step := range []struct{ statement, want string }{
+		{wait, "0 down begins"},
+		{"select outbox.begin_attempt('billing', $1, gen_random_uuid())", "0 down begins running"},
+		{wait, "0 down waits"},
+		{fail, "1 wrong"},
+		{wait, "1 down begins"},
+		{fail, "2 wrong"},
+		{wait, "2 down begins"},
+		{"select outbox.give_up('billing', $1, 'poison', 'invoices')", "2 poison invoices given up"},
+		{wait, "0 down begins"},
+	} {
+		stacktest.Exec(t, conn, step.statement, id)
+		if got := one[string](t, conn, row); got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, got, step.want)
+		}
+	}
+	exec(t, conn, "begin") // so that now() stays the same
+	for waited, longest := range map[string]float64{"0 s": 1, "6 s": 6, "30 days": 20} {
+		stacktest.Exec(t, conn, "update outbox.inbox_failures set waiting_since = now() - $1::text::interval", waited)
+		if delay := one[float64](t, conn, wait, id); delay < longest/2 || delay > longest {
+			t.Errorf("after %s the delay is %g s", waited, delay)
+		}
+	}
+}

@@ -92,6 +92,7 @@ begin
   assert outbox.pause(key, why) and outbox.resume(key, why);
   perform outbox.begin_attempt(key, ids[1], ids[2]);
   assert outbox.retry_or_give_up(key, ids[1], why, key, 2) > 0;
+  assert outbox.retry_when_available(key, ids[1], why) > 0;
   assert outbox.retry_or_give_up(key, ids[1], why, key, 2) is null;
   set constraints all immediate;
 end $$`
