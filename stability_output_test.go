@@ -31,6 +31,7 @@ func (s nameSet) addRunningRelay(t *testing.T, conn *pgx.Conn, env map[string]st
 	if err != nil {
 		t.Fatal(err)
 	}
+	stacktest.Exec(t, conn, "select outbox.first_seen('billing', gen_random_uuid())") // for the metric of consumers
 	address := fmt.Sprintf("127.0.0.1:%d", port)
 	cmd, _ := process(t, "outbox-relay", "run", "--schema=out*", "--exchange=amq.topic", "--log-format=json", "--http-addr="+address)
 	cmd.Env = append(cmd.Env, "DATABASE_URL="+env["DATABASE_URL"])
@@ -48,7 +49,7 @@ func (s nameSet) addRunningRelay(t *testing.T, conn *pgx.Conn, env map[string]st
 	var metrics string
 	stacktest.Eventually(t, "the metrics that need a query", func() bool {
 		metrics = get(t, "http://"+address+"/metrics")
-		return strings.Contains(metrics, "outbox_oldest_")
+		return strings.Contains(metrics, "outbox_consumer_events")
 	})
 	s.addMetrics(metrics)
 	s.addMembers(t, "api error", get(t, "http://"+address+"/api/none"))

@@ -232,3 +232,31 @@ tests:
           - exp_labels: {severity: page, job: j, outbox: no_owner}
             exp_annotations: {summary: "no_owner: No relay of j has owned the outbox for two minutes"}
       - {eval_time: 15m, alertname: OutboxBulkStalled}
+
+  - name: consumers fail, and two relays report it
+    interval: 1m
+    input_series:
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="billing", state="failing"}', values: '500x20'}
+      - {series: 'outbox_consumer_events{job="j", instance="s", consumer="billing", state="failing"}', values: '490x20'}
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="billing", state="given_up"}', values: '0x7 3x12'}
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="mail", state="waiting"}', values: '1x20'}
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="busy", state="failing"}', values: '2x20'}
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="busy", state="waiting"}', values: '9x5 0 9x13'}
+      - {series: 'outbox_consumer_events{job="j", instance="r", consumer="busy", state="given_up"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: OutboxConsumerFailing}
+      - eval_time: 18m
+        alertname: OutboxConsumerFailing
+        exp_alerts:
+          - exp_labels: {severity: page, job: j, consumer: billing}
+            exp_annotations: {summary: "Consumer billing is failing to handle 500 events"}
+      - eval_time: 18m
+        alertname: OutboxConsumerWaiting
+        exp_alerts:
+          - exp_labels: {severity: page, job: j, consumer: mail}
+            exp_annotations: {summary: "Consumer mail has waited for another service for 15 minutes"}
+      - eval_time: 18m
+        alertname: OutboxConsumerGaveUp
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: j, consumer: billing}
+            exp_annotations: {summary: "Consumer billing has given up 3 events in the last day"}

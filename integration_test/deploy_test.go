@@ -16,6 +16,7 @@ const (
 // An alert or a panel on a metric that nobody exports stays silent for ever.
 func TestAlertsAndDashboardAskForMetricsThatThereAre(t *testing.T) {
 	o := newOutbox(t)
+	o.exec("select outbox.first_seen('billing', gen_random_uuid())")
 	relay := o.relay().ready()
 	o.consume()
 	o.commitOneByOne(newLedger(), 1, 1, 1)
@@ -23,7 +24,7 @@ func TestAlertsAndDashboardAskForMetricsThatThereAre(t *testing.T) {
 	var page string
 	o.eventually("the metrics that need a query", func() bool {
 		_, page = relay.get("/metrics")
-		return strings.Contains(page, "outbox_events{")
+		return strings.Contains(page, "outbox_consumer_events{")
 	})
 	relay.stop()
 

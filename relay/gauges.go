@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ import (
 const (
 	// gaugesMaxAge is the time for which the result of a query is reused, so that frequent scrapes do not cause frequent queries.
 	gaugesMaxAge = 5 * time.Second
+	// consumerGaugesMaxAge is the same for the query on the inbox.
+	consumerGaugesMaxAge = 30 * time.Second
 	// gaugesTimeout is the timeout of a query that a scrape waits for.
 	gaugesTimeout = 2 * time.Second
 	// backgroundGaugesTimeout is the timeout of the other queries. It is longer, because they wait for each other if the
@@ -43,6 +46,8 @@ var gaugeHelp = map[string]string{
 		"Paused and bulk events are left out. 0 if there is none.",
 	"outbox_oldest_transaction_age_seconds": "Age of the oldest open transaction in the database. Vacuum can't remove rows that were " +
 		"deleted after it began. Transactions of other roles are included only if the relay's role has pg_read_all_stats.",
+	"outbox_consumer_events": "Number of events that a consumer is failing to handle, that wait for another service, " +
+		"or that it has given up in the last day; at most 1000. Absent if the relay's role may not read the inbox.",
 }
 
 // gauges is the Prometheus collector of these metrics, for all outboxes.
@@ -55,8 +60,11 @@ func newGauges(r *Relay) *gauges {
 	g := &gauges{r, map[string]*prometheus.Desc{}}
 	for name, help := range gaugeHelp {
 		var labels []string
-		if name == "outbox_events" {
-			labels = append(labels, "status")
+		switch name {
+		case "outbox_events":
+			labels = []string{"status"}
+		case "outbox_consumer_events":
+			labels = []string{"consumer", "state"}
 		}
 		g.descriptions[name] = prometheus.NewDesc(name, help, g.addLabel(labels, "outbox"), nil)
 	}
@@ -113,6 +121,9 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 			add("outbox_oldest_bulk_age_seconds", float64(values.OldestBulkAgeSeconds))
 			add("outbox_oldest_pending_age_seconds", float64(values.OldestPendingAgeSeconds))
 			add("outbox_oldest_transaction_age_seconds", float64(values.OldestTransactionAgeSeconds))
+			for labels, events := range s.table.consumerEvents() {
+				add("outbox_consumer_events", events, labels.consumer, labels.state)
+			}
 		}
 	}
 }
@@ -127,6 +138,11 @@ type tableGauges struct {
 	mu         sync.Mutex // held during a query
 	queriedAt  time.Time  // when the last query ended
 	failureLog throttle.Throttle
+
+	// The same for the query on the inbox, which can fail by itself.
+	latestConsumers     atomic.Pointer[[]scanner.ConsumerGauge]
+	consumersQueriedAt  time.Time
+	consumersFailureLog throttle.Throttle
 }
 
 func newTableGauges(table *scanner.Scanner, log *slog.Logger) *tableGauges {
@@ -178,6 +194,32 @@ func (t *tableGauges) read(ctx context.Context, timeout time.Duration) {
 	if _, hasFailed := t.failureLog.Reset(); hasFailed {
 		t.log.Info("metrics are complete again")
 	}
+	if time.Since(t.consumersQueriedAt) < consumerGaugesMaxAge {
+		return
+	}
+	consumers, err := t.table.ReadConsumerGauges(queryCtx)
+	t.consumersQueriedAt = time.Now()
+	t.latestConsumers.Store(&consumers)
+	if err == nil {
+		t.consumersFailureLog.Reset()
+	} else if ctx.Err() == nil && t.consumersFailureLog.AllowError(err) {
+		t.log.Warn("metrics lack the failures of consumers", "error", err)
+	}
+}
+
+// consumerLabels are the labels of outbox_consumer_events.
+type consumerLabels struct{ consumer, state string }
+
+// consumerEvents returns the values of outbox_consumer_events. It adds up consumers whose shortened names are equal,
+// because the whole scrape would fail if two series had the same labels, or a label was not UTF-8.
+func (t *tableGauges) consumerEvents() map[consumerLabels]float64 {
+	events := map[consumerLabels]float64{}
+	if latest := t.latestConsumers.Load(); latest != nil {
+		for _, g := range *latest {
+			events[consumerLabels{strings.ToValidUTF8(g.Consumer, "?"), g.State}] += float64(g.Events)
+		}
+	}
+	return events
 }
 
 func toFloat(value bool) float64 {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype/zeronull"
 
 	"github.com/outbox-relay/outbox-relay/event"
+	"github.com/outbox-relay/outbox-relay/sql"
 )
 
 // Gauges are the Prometheus metrics whose values are read from the database.
@@ -31,6 +32,38 @@ func (s *Scanner) ReadGauges(ctx context.Context) (Gauges, error) {
 		return Gauges{}, fmt.Errorf("counting events for monitoring: %w", err)
 	}
 	return rows[0], nil
+}
+
+// ConsumerGauge is the number of events of one consumer that are in one state.
+type ConsumerGauge struct {
+	Consumer     string
+	State        string // failing, waiting or given_up
+	Events       int64
+	IsLowerBound bool // whether there were too many rows to count them all
+}
+
+// ReadConsumerGauges counts the failures in the inbox. It returns no gauges and no error if the database role may not
+// read the inbox. It does not wait for a lock, because any consumer can hold one for as long as it likes.
+func (s *Scanner) ReadConsumerGauges(ctx context.Context) (gauges []ConsumerGauge, err error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	err = s.db.use(ctx, s.slotRequest(kindMonitoring), func(conn *pgx.Conn, _ bool) error {
+		// These statements are rare, so PostgreSQL need not keep their plans for each of many outboxes.
+		query := func(ctx context.Context, text string, args namedArgs, read func(pgx.Rows) error) error {
+			return s.queryOn(ctx, conn, true, text, args, read)
+		}
+		args := namedArgs{"schema": s.opts.Schema}
+		access, err := queryAll(ctx, query, pgx.RowToStructByName[sql.InboxAccess], sql.ForDatabase().CheckInboxAccess, args)
+		if err != nil || !access[0].MayCount {
+			return err
+		}
+		gauges, err = queryAll(ctx, query, pgx.RowToStructByName[ConsumerGauge], s.statements.CountConsumerEvents, nil)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("counting the failures of consumers: %w", err)
+	}
+	return gauges, nil
 }
 
 // CountBacklog returns the number of events that are due or FAILED, but at most event.MaxBacklog. It counts as a part of the last Scan,

@@ -97,6 +97,24 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}A transaction has been open for {{ $value | humanizeDuration }}: vacuum can't clean up the outbox behind it"
+      - alert: OutboxConsumerFailing # a few failing events are reported only when they are given up
+        expr: max by (job, outbox, consumer) (outbox_consumer_events{state="failing"}) >= 10
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}Consumer {{ $labels.consumer }} is failing to handle {{ $value }} events"
+      - alert: OutboxConsumerWaiting
+        expr: max by (job, outbox, consumer) (outbox_consumer_events{state="waiting"}) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}Consumer {{ $labels.consumer }} has waited for another service for 15 minutes"
+      - alert: OutboxConsumerGaveUp
+        expr: max by (job, outbox, consumer) (outbox_consumer_events{state="given_up"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}Consumer {{ $labels.consumer }} has given up {{ $value }} events in the last day"
       - alert: OutboxRelayAbsent
         expr: absent(outbox_ready)
         for: 5m
