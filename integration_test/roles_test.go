@@ -78,6 +78,7 @@ var inboxCalls = []string{
 	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 	"select outbox.count_failure('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 	"select outbox.retry_or_give_up('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
+	"select outbox.retry_when_available('billing', '0191e9a0-0000-7000-8000-000000000001', 'why')",
 	"select outbox.give_up('billing', '0191e9a0-0000-7000-8000-000000000001', 'why', 'billing')",
 	"select outbox.forget_failures('billing', '0191e9a0-0000-7000-8000-000000000001')",
 	"select outbox.prune_inbox('billing')",

@@ -251,3 +251,18 @@ func TestWaitingForAnotherServiceCostsNoAttempt(t *testing.T) {
 		}
 	}
 }
+
+func TestFailureIsFoundByItsKeyIfTheStatisticsDoNotKnowTheConsumer(t *testing.T) {
+	t.Parallel()
+	conn := migrated(t)
+	exec(t, conn, `begin;
+		insert into outbox.inbox_failures select 'old', gen_random_uuid(), 1, now(), '' from generate_series(1, 5000);
+		analyze outbox.inbox_failures;
+		insert into outbox.inbox_failures select 'new', gen_random_uuid(), 1, now(), '' from generate_series(1, 3000);
+		delete from outbox.inbox_failures where consumer = 'new' and event_id = md5('')::uuid;
+		select outbox.forget_failures('new', gen_random_uuid())`)
+	const reads = "select seq_tup_read + idx_tup_fetch from pg_stat_xact_user_tables where relname = 'inbox_failures'"
+	if n := one[int](t, conn, reads); n > 0 {
+		t.Errorf("read %d rows", n)
+	}
+}

@@ -14,11 +14,11 @@ alter table {{.schema}}.inbox_failures add column waiting_since timestamptz;
 comment on column {{.schema}}.inbox_failures.waiting_since is 'since when each attempt has found another service unavailable; null after any other failure';
 
 -- Finds the newest failures of each consumer and state, for `status` and the metrics. An event that never fails has no
--- row in this table, so the index costs it nothing.
+-- row in this table, so the index costs it nothing. If the consumer came first, PostgreSQL could prefer this index to
+-- the primary key while its statistics do not know the consumer, and read all its rows to find one event.
 create index inbox_failures_by_state on {{.schema}}.inbox_failures (
-  consumer,
   (case when is_given_up then 'given_up' when waiting_since is not null then 'waiting' else 'failing' end),
-  failed_at);
+  consumer, failed_at);
 
 -- Records that the event waits because another service is unavailable, and returns the seconds until the next attempt. Call it in a new
 -- transaction, after the failed one was rolled back. It counts no failed attempt, so the event is not given up however long it waits.
