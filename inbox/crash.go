@@ -52,7 +52,8 @@ func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry
 		return 0, err
 	}
 	if !m.Redelivered {
-		return c.attempt(sessionCtx, m, isRetry)
+		mayBeGivenUp := m.Headers["x-outbox-redelivery"] != nil // an operator has sent the event again
+		return c.attempt(sessionCtx, m, isRetry || mayBeGivenUp)
 	}
 	if err := c.beginAttempt(sessionCtx, m, isAlone); err != nil {
 		return 0, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/outbox-relay/outbox-relay/inbox"
 	"github.com/outbox-relay/outbox-relay/internal/stack/stacktest"
@@ -59,6 +60,20 @@ func TestEventThatWasGivenUpHasNoBackoff(t *testing.T) {
 	o.BackoffMax = time.Hour
 	env.consume(o)
 	env.await(1, inbox.Handled)
+}
+
+// status reads only the newest rows of failures, so those of handled events could hide an event that is still given up.
+func TestHandledRedeliveryLeavesNoFailure(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	id := uuid.NewString()
+	env.exec("select outbox.give_up('billing', $1, 'no such currency')", id)
+	env.publish(id, "{}", amqp.Table{"x-outbox-redelivery": "1"})
+	env.consume(env.options())
+	env.await(1, inbox.Handled)
+	if env.count("select count(*) from outbox.inbox_failures") != 0 {
+		t.Error("the row of the given-up event is left")
+	}
 }
 
 func TestConsumerWorksWithoutTheFunctionGiveUp(t *testing.T) {
