@@ -5,7 +5,7 @@ outages of both servers, and deletes inbox rows after 30 days. Events with the s
 another. All others run in parallel threads, also those without a key, so the handler must be thread-safe.
 
 AMQP_URL names RabbitMQ. DATABASE_URL names the database of your effects, where `outbox-relay migrate` has run.
-Packages: pika and psycopg 3 (Debian: python3-pika python3-psycopg).
+It needs Python 3.10 or newer, pika and psycopg 3 (Debian: python3-pika python3-psycopg).
 """
 
 import bisect

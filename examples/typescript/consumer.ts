@@ -337,16 +337,15 @@ class Inbox {
     }
   }
 
-  // The handler gets a client that can't end the transaction or return to the pool, which ORMs do unasked. It also refuses
+  // The handler gets a client that refuses a plain COMMIT and ignores release, because ORMs do both unasked. It also refuses
   // queries after the handler's end, as in a Promise.all that has failed, because they would join another transaction.
   private async callHandler (db: pg.PoolClient, event: OutboxEvent): Promise<void> {
     let hasEnded = false
     const query = (...args: any[]) => {
-      if (hasEnded) throw new Error(`the handler of event ${event.id} has ended, so it can't use db`)
-      if (/^\s*(begin|start|commit|end|abort|rollback(?!.*\sto\s))\b/i.test(args[0]?.text ?? args[0])) {
-        throw new Error('a handler must not begin, commit or roll back a transaction')
-      }
-      return Reflect.apply(db.query, db, args)
+      const isForbidden = /^\s*(begin|start|commit|end|abort|rollback(?!.*\sto\s))\b/i.test(args[0]?.text ?? args[0])
+      if (!hasEnded && !isForbidden) return Reflect.apply(db.query, db, args)
+      const error = new Error(hasEnded ? `the handler of event ${event.id} has ended` : 'a handler must not begin, commit or roll back')
+      return typeof args.at(-1) === 'function' ? process.nextTick(args.at(-1), error) : Promise.reject(error)
     }
     const client = Object.assign(Object.create(db), { query, release () {} })
     try {
