@@ -31,7 +31,16 @@ func TestGivenUpEventsOfAnotherDatabaseAreRedeliveredToTheirQueues(t *testing.T)
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	code, stdout, stderr := outboxRelay(t, producer, list, "redeliver", "--stdin", "--reason=fixed", "--yes")
+	for _, wrong := range []string{list[:strings.Index(list, "}")+1], list + list} {
+		if code, _, _ := outboxRelay(t, producer, wrong, "redeliver", "--stdin", "--reason=fixed", "--yes"); code == 0 {
+			t.Fatal("a list that is cut off, or two lists, were accepted")
+		}
+	}
+	_, stdout, _ := outboxRelay(t, consumer, list, "redeliver", "--stdin", "--reason=fixed", "--dry-run")
+	if !strings.Contains(stdout, "2499 of the given events are not in this outbox") {
+		t.Errorf("a dry run on the wrong database says:\n%s", stdout)
+	}
+	code, stdout, stderr = outboxRelay(t, producer, list, "redeliver", "--stdin", "--reason=fixed", "--yes")
 	if code != 0 || !strings.Contains(stdout, `500 of the given events go only to queue "billing.4"`) {
 		t.Fatal(stdout, stderr)
 	}

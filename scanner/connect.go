@@ -63,8 +63,8 @@ func (p *pool) slotsAfterFailure(now time.Time) []*slot {
 	return connected
 }
 
-// connectInBackground tries to open one more connection, unless it is still trying. No statement waits for that, because
-// it will probably fail, and may take long. The caller holds p.mu.
+// connectInBackground tries to open one more connection, unless an earlier attempt is still running. No statement waits
+// for that, because it will probably fail, and may take long. The caller holds p.mu.
 func (p *pool) connectInBackground() {
 	i := slices.IndexFunc(p.slots, func(s *slot) bool { return !s.isTaken() && !s.isConnected() })
 	if i < 0 || p.cancelAttempt != nil || p.isClosed {

@@ -43,7 +43,7 @@ type ConsumerGauge struct {
 }
 
 // ReadConsumerGauges counts the failures in the inbox. It returns no gauges and no error if the database role may not
-// read the inbox. It does not wait for a lock, because any consumer can hold one for as long as it likes.
+// read the inbox. It fails after lockTimeout if a consumer has locked the inbox.
 func (s *Scanner) ReadConsumerGauges(ctx context.Context) (gauges []ConsumerGauge, err error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()

@@ -103,8 +103,8 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ with $labels.outbox }}{{ . }}: {{ end }}Consumer {{ $labels.consumer }} is failing to handle {{ $value }} events"
-      - alert: OutboxConsumerWaiting
-        expr: max by (job, outbox, consumer) (outbox_consumer_events{state="waiting"}) > 0
+      - alert: OutboxConsumerWaiting # with last_over_time, so that one failed query does not restart the 15 minutes
+        expr: max by (job, outbox, consumer) (last_over_time(outbox_consumer_events{state="waiting"}[3m])) > 0
         for: 15m
         labels: {severity: page}
         annotations:

@@ -70,7 +70,7 @@ func checkGrants(role string, privileges []Privilege) Finding {
 		if p.Role != "outbox_relay" || p.IsGranted == nil || *p.IsGranted {
 			continue
 		}
-		if strings.HasPrefix(p.Object, "inbox") { // only for a metric; doctor warns of it
+		if strings.HasPrefix(p.Object, "inbox") { // the relay can send without these, and lacks only a metric
 			continue
 		}
 		name := p.Privilege + " on " + p.Kind + " " + p.QuotedObject

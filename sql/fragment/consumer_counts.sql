@@ -5,8 +5,8 @@
        deleted. An event that was given up more than a day ago has the state given_up_earlier.
 
        The table may have millions of rows. So this reads only the newest 1,000 of each consumer and state, and only for
-       the 50 consumers that have failed last. Handled events are left out after that limit, because their rows may
-       be millions, too. The limit is a subquery, so that PostgreSQL plans for the first rows, and does not sort all of
+       the 50 consumers that have failed last. The 1,000 include rows of events that were handled since, because
+       to skip those could mean reading millions. The limit is a subquery, so that PostgreSQL plans for the first rows, and does not sort all of
        them if its statistics are from before the failures. */ -}}
 select c.consumer, s.state, counted.*
 from (select consumer from ({{template "consumer_names.sql" .}}) names
@@ -24,7 +24,7 @@ cross join (values ('failing', 'failing', now() - interval '1 hour', timestamptz
 cross join lateral (
   select count(*) filter (where is_handled is null) as events, count(*) = 1000 as is_lower_bound,
          min(waiting_since) filter (where is_handled is null) as waiting_since,
-         array_agg(event_id order by failed_at desc) filter (where is_handled is null) as event_ids
+         (array_agg(event_id order by failed_at desc) filter (where is_handled is null))[1] as last_event_id
   from (select f.event_id, f.failed_at, f.waiting_since from {{.schema}}.inbox_failures f
         where f.consumer = c.consumer and {{template "failure_state.sql"}} = s.state_of_row
           and f.failed_at > s.since and f.failed_at <= s.until

@@ -3,8 +3,6 @@
 -- This migration changes only the inbox. It grants nothing, and a function that is replaced keeps its privileges and its signature. So
 -- older relays and consumers go on working.
 
-create or replace view {{.schema}}.schema_version as select 3 as version, 1 as oldest_relay;
-
 -- For one consumer, an event is in the first of these states that applies:
 --   handled    it has a row in inbox
 --   given up   it has a row in inbox_failures with is_given_up
@@ -14,7 +12,7 @@ alter table {{.schema}}.inbox_failures add column waiting_since timestamptz;
 comment on column {{.schema}}.inbox_failures.waiting_since is 'since when each attempt has found another service unavailable; null after any other failure';
 
 -- Finds the newest failures of each consumer and state, for `status` and the metrics. An event that never fails has no
--- row in this table, so the index costs it nothing. If the consumer came first, PostgreSQL could prefer this index to
+-- row in this table, so the index costs it nothing. If consumer were its first column, PostgreSQL could prefer it to
 -- the primary key while its statistics do not know the consumer, and read all its rows to find one event.
 create index inbox_failures_by_state on {{.schema}}.inbox_failures (
   (case when is_given_up then 'given_up' when waiting_since is not null then 'waiting' else 'failing' end),
@@ -75,3 +73,6 @@ execute (
   select format('alter function %s owner to %s', added.oid::regprocedure, existing.proowner::regrole)
   from pg_proc existing join pg_proc added using (pronamespace) join pg_namespace n on n.oid = pronamespace
   where nspname = {{.schema_literal}} and existing.proname = 'notify_relays' and added.proname = 'retry_when_available');
+
+-- This comes last, so that the view is not locked while the index is built. Relays and commands read it.
+create or replace view {{.schema}}.schema_version as select 3 as version, 1 as oldest_relay;

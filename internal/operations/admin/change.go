@@ -46,7 +46,7 @@ type Change struct {
 	Rate   float64      `json:"rate"`   // maximum number of events to redeliver per second, or 0 for no limit
 	Queue  *string      `json:"queue"`  // the only queue that gets redelivered events; nil for all that are bound for them
 
-	// QueueByID has the only queue that gets each of IDs, unless Queue is set. If it is not nil, the events are
+	// QueueByID maps each of IDs to the queue that gets it. Queue overrides it. If it is not nil, the events are
 	// redelivered in the order in which they were inserted.
 	QueueByID map[string]string `json:"-"`
 

@@ -49,14 +49,15 @@ func (o *Outbox) ListGivenUpElsewhere(ctx context.Context, consumer string, limi
 }
 
 // SuggestPipe returns the remedy that sends each event that a consumer has given up to the queue that it came from.
-// The command is a dry run, because it can't ask for confirmation, and the consumer has chosen the queues.
+// The command is a dry run, because it can't ask for confirmation, and the names of the queues are untrusted.
 func SuggestPipe(consumer string, isInOutbox bool) setup.Remedy {
-	producer := ""
+	text, producer := "fix the consumer; then check with this command, and repeat it with --yes instead of --dry-run", ""
 	if !isInOutbox {
 		producer = " --database-url PRODUCER_URL"
+		text += " (redeliver may need the producer's --schema, or its --outbox instead of the URL)"
 	}
 	return setup.Remedy{
-		Text: "fix the consumer; then check with this command, and repeat it with --yes instead of --dry-run",
+		Text: text,
 		Command: "outbox-relay list --given-up-by=" + setup.QuoteName(consumer, "NAME") + " --for-redeliver" +
 			" | outbox-relay redeliver --stdin" + producer + " --reason WHY --dry-run",
 	}

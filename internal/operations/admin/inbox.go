@@ -27,7 +27,6 @@ type ConsumerFailures struct {
 	LastEventID  string     `json:"last_event_id,omitempty"`
 	LastError    string     `json:"last_error,omitempty"`
 	IsInOutbox   bool       `json:"-"` // whether this outbox has the last event
-	Queues       []string   `json:"-"` // up to two of the queues that given-up events came from; "" if unknown
 }
 
 // IsProblem reports whether an operator should look at the events. Otherwise they are only counted.
@@ -47,7 +46,7 @@ func (c ConsumerFailures) Describe() string {
 	case StateFailing:
 		text += "is failing to handle " + events
 	case StateWaiting:
-		text += "waits for another service with " + events
+		text += "has " + events + " waiting for another service"
 	case StateGivenUp:
 		text += "has given up " + events + " in the last day"
 	default:
@@ -57,7 +56,10 @@ func (c ConsumerFailures) Describe() string {
 		text += ", since " + c.WaitingSince.UTC().Format(time.RFC3339)
 	}
 	if c.Events == 0 {
-		text += "; it has since handled the newest, and the others were not checked"
+		text += ", and has since handled at least the last 1000"
+	}
+	if !c.IsProblem() && c.State != StateFailing && c.State != StateWaiting {
+		text += "; `list --given-up-by` shows those that are left"
 	}
 	return text
 }

@@ -73,6 +73,10 @@ func (o *Outbox) Preview(ctx context.Context, c *Change) (_ *Preview, err error)
 	if err := o.countSelected(ctx, p); err != nil {
 		return nil, fmt.Errorf("previewing the events: %w", o.explain(ctx, err))
 	}
+	if missing := len(c.QueueByID) - int(p.Count); missing > 0 {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%d of the given events are not in this outbox, and go nowhere: "+
+			"they come from another one, or were pruned", missing))
+	}
 	if c.Filter.GivenUpBy != "" {
 		p.Warnings = append(p.Warnings, GivenUpNote)
 	}

@@ -1,12 +1,11 @@
 package command
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -15,7 +14,7 @@ import (
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
 
-// pipedEvent is a line that `list --for-redeliver` prints, and that `redeliver --stdin` reads.
+// pipedEvent is an element of the JSON array that `list --for-redeliver` prints, and that `redeliver --stdin` reads.
 type pipedEvent struct {
 	ID    uuid.UUID `json:"id"`
 	Queue string    `json:"queue"`
@@ -28,8 +27,8 @@ func (c *ListCommand) hasOnlyConsumer() bool {
 	return c.GivenUpBy != "" && others.Empty() && c.After == ""
 }
 
-// listForRedeliver prints all events that a consumer has given up. If reading fails, it prints none, so that the next
-// command of a pipe does not take some for all.
+// listForRedeliver prints all events that a consumer has given up. They are one JSON array, so that the next command
+// of a pipe notices if the output is cut off. To send only some events of an ordering key would break its order.
 func (c *ListCommand) listForRedeliver(ctx context.Context, env *Env) error {
 	read := func(ctx context.Context, conn *pgx.Conn, o *outbox) (events []pipedEvent, err error) {
 		a, err := o.open(ctx, conn)
@@ -45,29 +44,27 @@ func (c *ListCommand) listForRedeliver(ctx context.Context, env *Env) error {
 	if err != nil {
 		return err
 	}
-	encoder := json.NewEncoder(env.Stdout)
-	for _, e := range events {
-		if err := encoder.Encode(e); err != nil {
-			return err
-		}
-	}
-	return nil
+	return json.NewEncoder(env.Stdout).Encode(append([]pipedEvent{}, events...))
 }
 
 // readPipedEvents reads the output of listForRedeliver, and returns the queue of each event by its id.
 func readPipedEvents(r io.Reader) (map[string]string, error) {
-	queues, lines := map[string]string{}, bufio.NewScanner(r)
-	for number := 1; lines.Scan(); number++ {
-		var e pipedEvent
-		if err := json.Unmarshal(lines.Bytes(), &e); err != nil || e.ID == uuid.Nil {
-			return nil, fmt.Errorf("line %d is not a line of `outbox-relay list --for-redeliver`", number)
-		}
-		queues[e.ID.String()] = e.Queue
+	input, err := io.ReadAll(r)
+	if err != nil {
+		return nil, err
 	}
-	if lines.Err() == nil && len(queues) == 0 {
+	var events []pipedEvent
+	if json.Unmarshal(input, &events) != nil || slices.ContainsFunc(events, func(e pipedEvent) bool { return e.ID == uuid.Nil }) {
+		return nil, errors.New("it is not the complete output of one `outbox-relay list --for-redeliver`")
+	}
+	if len(events) == 0 {
 		return nil, errors.New("it has no events")
 	}
-	return queues, lines.Err()
+	queues := map[string]string{}
+	for _, e := range events {
+		queues[e.ID.String()] = e.Queue
+	}
+	return queues, nil
 }
 
 // describeElsewhere returns a table of the given-up events that only the inbox knows, and a hint on how to send them.

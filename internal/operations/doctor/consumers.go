@@ -1,8 +1,6 @@
 package doctor
 
 import (
-	"slices"
-
 	"github.com/outbox-relay/outbox-relay/internal/operations/admin"
 	"github.com/outbox-relay/outbox-relay/internal/setup"
 )
@@ -24,17 +22,17 @@ func judgeConsumers(s *admin.Status) (f findings) {
 		}
 		f = append(f, setup.Finding{
 			Check: check, Level: setup.Warning, Text: c.Describe(), Cause: c.LastError,
-			Remedy: suggestForConsumer(c, s.Consumers),
+			Remedy: suggestForConsumer(c),
 		})
 	}
 	if len(f) == 0 && s.Consumers != nil {
-		f.ok(check, "no consumer with its inbox in this schema is failing, waits, or has given up events")
+		f.ok(check, "no consumer with its inbox in this schema is retrying events, or has given any up")
 	}
 	return f
 }
 
-// suggestForConsumer returns the remedy for c, which is an element of all.
-func suggestForConsumer(c admin.ConsumerFailures, all []admin.ConsumerFailures) setup.Remedy {
+// suggestForConsumer returns the remedy for the failures of a consumer.
+func suggestForConsumer(c admin.ConsumerFailures) setup.Remedy {
 	switch show := "outbox-relay show " + c.LastEventID; {
 	case c.LastEventID == "":
 		return setup.Remedy{Text: "to see the error, run this as a member of outbox_operator", Command: "outbox-relay status"}
@@ -42,20 +40,6 @@ func suggestForConsumer(c admin.ConsumerFailures, all []admin.ConsumerFailures) 
 		return setup.Remedy{Text: "it retries them, and then gives them up; to see the last one", Command: show}
 	case c.State == admin.StateWaiting:
 		return setup.Remedy{Text: "it continues by itself when the service is back; to see the last event", Command: show}
-	case c.IsInOutbox && hasOneQueue(c, all):
-		return setup.Remedy{
-			Text: "fix the consumer, then",
-			Command: "outbox-relay redeliver --given-up-by=" + setup.QuoteName(c.Consumer, "NAME") +
-				" --queue=" + setup.QuoteName(c.Queues[0], "QUEUE") + " --reason WHY",
-		}
 	}
 	return admin.SuggestPipe(c.Consumer, c.IsInOutbox)
-}
-
-// hasOneQueue reports whether all events that the consumer of c has given up are known to come from the same queue.
-func hasOneQueue(c admin.ConsumerFailures, all []admin.ConsumerFailures) bool {
-	return len(c.Queues) == 1 && c.Queues[0] != "" && !slices.ContainsFunc(all, func(other admin.ConsumerFailures) bool {
-		isGivenUp := other.State == admin.StateGivenUp || other.State == admin.StateGivenUpEarlier
-		return other.Consumer == c.Consumer && isGivenUp && (other.IsLowerBound || !slices.Equal(other.Queues, c.Queues))
-	})
 }
