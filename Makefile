@@ -56,11 +56,12 @@ test-frameworks: test-setup ## the recipes for other people's ORMs and framework
 		-- bin/with-servers scripts/test frameworks $(PACKAGES)
 
 # The command runs in the folder in which make was called, which `make -C` leaves in PWD. The user's own servers are never used.
-test-consumer: ## test a consumer in any language, on throwaway servers; CONSUMER='node billing.ts' is its command
+test-consumer: ## test a consumer in any language, on throwaway servers; CONSUMER='node charge.ts' is its command; CHECK=pgbouncer for one check
 	@[ -n "$$CONSUMER" ] || { echo "usage: make test-consumer CONSUMER='command'; see integration_test/consumer/README.md" >&2; exit 2; }
 	go build -o bin/with-servers ./internal/stack/with-servers
 	@DATABASE_URL= AMQP_URL= OUTBOX_TEST_CONSUMER="$$CONSUMER" OUTBOX_TEST_CONSUMER_DIR="$(or $(PWD),$(CURDIR))" \
-		scripts/servers -- bin/with-servers go test -count=1 -timeout 30m -v ./integration_test/consumer/
+		PATH="$$PATH:/usr/sbin" scripts/servers pgbouncer python3-pika -- \
+		bin/with-servers go test -count=1 -timeout 30m -v -run "^TestConsumers$$/$$CHECK" ./integration_test/consumer/
 
 test-setup:
 	@[ -z "$$AMQP_URL" ] || [ -n "$$OUTBOX_TEST_RABBITMQCTL" ] || { echo "AMQP_URL is set: the tests make virtual hosts" \

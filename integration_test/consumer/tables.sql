@@ -11,9 +11,9 @@ create schema test;
 create table test.orders (
   number       integer generated always as identity primary key,
   event_id     uuid    not null default gen_random_uuid(),
-  ordering_key text    not null,
+  ordering_key text,
   kind         text    not null, -- see the type kind in Go
-  is_good      boolean generated always as (kind not in ('poison', 'garbled')) stored,
+  is_good      boolean generated always as (kind not in ('poison', 'garbled', 'deadly')) stored,
   body         bytea   generated always as (
     case kind when 'garbled' then 'no JSON \000\377 '::bytea || decode(number::text, 'escape')
     else decode('{"id": "' || number::text || '", "total": ' || number::text || '}', 'escape') end) stored
@@ -23,6 +23,7 @@ create index on test.orders ((number::text));
 create view test.effects as select * from test.orders join invoices on order_id = number::text;
 
 create sequence test.positions; -- numbers the invoices in the order in which they are written
+create sequence test.holds;     -- counts the attempts of the one held order
 
 -- These record the attempts of the one flaky order: their number, and the time of each in milliseconds. They are sequences, because a
 -- rollback does not undo a change of a sequence.
@@ -39,6 +40,7 @@ declare
 begin
   case (select kind from test.orders where number::text = new.order_id)
   when 'held' then
+    perform nextval('test.holds');
     perform pg_advisory_xact_lock_shared(1);
   when 'poison' then
     raise 'the test makes order % fail each time', new.order_id;
@@ -57,11 +59,11 @@ begin
 end $$;
 create trigger disturb before insert on invoices for each row execute function test.disturb();
 
--- A row for each failure that the consumer has counted. It is needed because inbox_failures forgets an event that succeeds.
-create table test.failures (event_id uuid not null);
+-- Each count of failures that an event has had. It is needed because inbox_failures forgets an event that succeeds.
+create table test.failures (attempts integer not null);
 create function test.record_failure() returns trigger language plpgsql security definer as $$
 begin
-  insert into test.failures values (new.event_id);
+  insert into test.failures values (new.attempts);
   return null;
 end $$;
 create trigger record_failure after insert or update on outbox.inbox_failures for each row execute function test.record_failure();
