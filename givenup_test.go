@@ -41,7 +41,8 @@ func TestGivenUpEventsOfAnotherDatabaseAreRedeliveredToTheirQueues(t *testing.T)
 		t.Errorf("a dry run on the wrong database says:\n%s", stdout)
 	}
 	code, stdout, stderr = outboxRelay(t, producer, list, "redeliver", "--stdin", "--reason=fixed", "--yes")
-	if code != 0 || !strings.Contains(stdout, `500 of the given events go only to queue "billing.4"`) {
+	if code != 0 || !strings.Contains(stdout, `500 of the given events go only to queue "billing.4"`) ||
+		strings.Contains(stdout, "inbox table here is empty") {
 		t.Fatal(stdout, stderr)
 	}
 	var right, early int

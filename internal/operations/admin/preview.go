@@ -238,7 +238,8 @@ func (o *Outbox) redeliveryWarnings(ctx context.Context, p *Preview, ids []strin
 			"consumers that have handled them may not remember it, and handle them again",
 			risks.ForgottenCount, risks.OldestInboxRowAt.Format(time.RFC3339), *risks.ForgottenID))
 	}
-	if risks.OldestInboxRowAt == nil && slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return g.Status == event.Published }) {
+	hasInbox := risks.OldestInboxRowAt != nil || c.QueueByID != nil // piped events come from an inbox
+	if !hasInbox && slices.ContainsFunc(p.Groups, func(g PreviewGroup) bool { return g.Status == event.Published }) {
 		warnings = append(warnings, "consumers may already have received the PUBLISHED events, and the inbox table here is empty: make sure that "+
 			"consumers remember in another way which events they have handled")
 	}

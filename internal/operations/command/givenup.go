@@ -58,7 +58,7 @@ func readPipedEvents(r io.Reader) (map[string]string, error) {
 		return nil, errors.New("it is not the complete output of one `outbox-relay list --for-redeliver`")
 	}
 	if len(events) == 0 {
-		return nil, errors.New("it has no events")
+		return nil, errors.New("it has no events; if some are given up, give list the --database-url of the consumer's inbox")
 	}
 	queues := map[string]string{}
 	for _, e := range events {

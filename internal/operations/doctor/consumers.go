@@ -39,7 +39,8 @@ func suggestForConsumer(c admin.ConsumerFailures) setup.Remedy {
 	case c.State == admin.StateFailing:
 		return setup.Remedy{Text: "it retries them, and then gives them up; to see the last one", Command: show}
 	case c.State == admin.StateWaiting:
-		return setup.Remedy{Text: "it continues by itself when the service is back; to see the last event", Command: show}
+		const text = "later events of their keys wait, too; all go on when the service is back; to see the last event"
+		return setup.Remedy{Text: text, Command: show}
 	}
 	return admin.SuggestPipe(c.Consumer, c.IsInOutbox)
 }
