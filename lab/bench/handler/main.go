@@ -27,7 +27,7 @@ func handle(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 		time.Sleep(time.Second)
 		return errors.New("this event always fails")
 	case "call":
-		response, err := http.Get(os.Getenv("SERVICE_URL"))
+		response, err := http.Get(os.Getenv("SERVICE_URL")) //nolint:gosec // the benchmark sets the URL
 		if err != nil {
 			return err
 		}
