@@ -52,7 +52,8 @@ func (c *Consumer) attemptLocked(sessionCtx context.Context, m *Message, isRetry
 		return 0, err
 	}
 	if !m.Redelivered {
-		mayBeGivenUp := m.Headers["x-outbox-redelivery"] != nil // an operator has sent the event again
+		// With one of these headers, an operator has sent the event again, or has moved its dead letter back.
+		mayBeGivenUp := m.Headers["x-outbox-redelivery"] != nil || m.Headers["x-inbox-error"] != nil
 		return c.attempt(sessionCtx, m, isRetry || mayBeGivenUp)
 	}
 	if err := c.beginAttempt(sessionCtx, m, isAlone); err != nil {

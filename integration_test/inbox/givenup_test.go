@@ -66,13 +66,15 @@ func TestEventThatWasGivenUpHasNoBackoff(t *testing.T) {
 func TestHandledRedeliveryLeavesNoFailure(t *testing.T) {
 	t.Parallel()
 	env := newTestEnv(t)
-	id := uuid.NewString()
-	env.exec("select outbox.give_up('billing', $1, 'no such currency')", id)
-	env.publish(id, "{}", amqp.Table{"x-outbox-redelivery": "1"})
+	for _, header := range []string{"x-outbox-redelivery", "x-inbox-error"} {
+		id := uuid.NewString()
+		env.exec("select outbox.give_up('billing', $1, 'no such currency')", id)
+		env.publish(id, "{}", amqp.Table{header: "1"})
+	}
 	env.consume(env.options())
-	env.await(1, inbox.Handled)
+	env.await(2, inbox.Handled)
 	if env.count("select count(*) from outbox.inbox_failures") != 0 {
-		t.Error("the row of the given-up event is left")
+		t.Error("the row of a given-up event is left")
 	}
 }
 

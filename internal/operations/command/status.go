@@ -150,10 +150,9 @@ func printStatus(w io.Writer, o *outbox, st *doctor.Status) error {
 
 // printConsumerNotes prints the facts about consumers that are no problems.
 func printConsumerNotes(w io.Writer, st *admin.Status) {
-	if st.ConsumersNote == "" && len(st.Consumers) == 0 {
+	if st.ConsumersNote == "" {
 		fmt.Fprintln(w, "(not checked: consumers that have stopped, or whose inbox is in another database or schema)")
-	}
-	if st.ConsumersNote != "" && !st.IsInboxLocked {
+	} else if !st.IsInboxLocked {
 		fmt.Fprintf(w, "(%s)\n", st.ConsumersNote)
 	}
 	for _, c := range st.Consumers {
