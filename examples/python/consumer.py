@@ -84,8 +84,8 @@ def consume(name, routing_keys, handle, stop=None, *, workers=4, timeout=20, max
     schema: the schema that contains the inbox.
     exchange, queue: the queue, by default NAME, is bound to the exchange. The relay declares the default exchange.
 
-    Raises ValueError if an option is wrong. Raises RuntimeError if ten times as many handlers hang as there are
-    workers; then end the process.
+    Raises ValueError if an option is wrong. Raises RuntimeError if more than ten handlers for each worker
+    hang; then end the process.
     """
     queue = name if queue is None else queue
     options = types.SimpleNamespace(**locals())
